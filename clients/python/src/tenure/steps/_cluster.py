@@ -6,6 +6,7 @@ supervisor nor its registration. The way through the supervisor would wake four 
 
 from __future__ import annotations
 
+import json
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -75,7 +76,7 @@ class ClusterStore:
 
     def children(self, record: Record) -> Iterator[Mapping[str, Any]]:
         only = record["children"].get("only")
-        members = [only] if only else self._members(record["children"])
+        members = [_with_short_input(only)] if only else self._members(record["children"])
         try:
             yield from with_whole_outputs(self._connect(), members) if has_ended(record) else members
         except TenureError as error:
@@ -156,6 +157,15 @@ class ClusterStore:
             pause = min(max(2 * pause, shortest), longest)
             if self._attempt.stopped.wait(pause) or self._attempt._has_ended:
                 raise Stopped
+
+
+def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Add the input to a child whose summary has all of it. A summary that is cut is no JSON."""
+    try:
+        json.loads(child.get("summary", ""))
+    except ValueError:
+        return child
+    return {"input": child["summary"], **child}
 
 
 def _needs_version_9(fields: Mapping[str, Any]) -> bool:
