@@ -84,6 +84,11 @@ def in_a_workflow(run: tenure.Attempt) -> None:
     assert_type(run.map("a", fetch, [1], undo=undo), list[str | tenure.ChildFailed])
     assert_type(run.map("a", resize, ["a.png"]), list[bytes | tenure.ChildFailed])
     assert_type(run.map("a", [fetch.with_args(1)]), list[str | tenure.ChildFailed])
+    assert_type(run.with_options(retries=1, retry_on=OSError).step("a", resize, "a.png"), bytes)
+    assert_type(run.signal("a", of="b", type=int), int | None)
+    assert_type(run.start("a", fetch.with_args(1)).result(), str)
+    assert_type(run.first("a", "b", run.timer("c", 1), timeout=1).name, str | None)
+    run.with_options(retries=1).sleep("a", 1)  # type: ignore
     run.step("a", resize, 1)  # type: ignore
     run.step("a", resize, 1, undo=undo)  # type: ignore
     run.step("a", resize, "a.png", undo=fetch)  # type: ignore

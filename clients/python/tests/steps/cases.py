@@ -19,7 +19,7 @@ from typing import Any
 from unittest import mock
 
 import tenure.testing
-from steps import drawn, flows
+from steps import drawn, events, flows
 from steps.flows import SEEN
 from tenure._calls.hooks import ATTEMPT_HOOKS
 from tenure._forms.arguments import Parameters
@@ -30,7 +30,7 @@ APPROVAL = flows.Approval("ann", date(2030, 1, 2))
 
 @contextmanager
 def working(client: tenure.Client, **options: Any) -> Iterator[None]:
-    worker = tenure.Worker(functions_of(flows), client=client, **options)
+    worker = tenure.Worker(functions_of(flows, events), client=client, **options)
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:
@@ -189,10 +189,9 @@ class InThreads(Base):
         self.fails(task, "the hook gives up")
         assert seen[task.id] == [OSError]
 
-    def test_a_misuse_fails_the_task_for_good(self) -> None:
+    def test_a_misuse_fails_a_task_that_has_stored_nothing(self) -> None:
         ways = {
-            "twice": "used twice; number",
-            "nested": "`b` began during the step `a`",
+            "nested": "`b` began inside the step `a`",
             "name": "control characters",
             "large": "at most 256 KiB",
             "object": "cannot be stored",
@@ -202,7 +201,70 @@ class InThreads(Base):
             task = self.client.submit(flows.misuse, way)
             self.fails(task, text)
             assert task.status()["attempts"] == 1
-        self.fails(self.client.submit(flows.gather_steps), "`b` began during the step `a`")
+        self.fails(self.client.submit(events.stray_effect), "this thread belongs to none")
+
+    def test_a_mistake_after_a_step_pauses_the_task(self) -> None:
+        ways = {"twice": "used twice", "name": "NameError", "argument": "must be a call", "option": "with_options"}
+        for way, text in {**ways, "chosen": "KeyError"}.items():
+            self.check_pause(self.client.submit(events.slip, way), "", text)
+        self.check_pause(self.client.submit(events.slip, "value"), "a", "--step a --value")
+        for way in ("inside", "stored"):
+            self.fails(self.client.submit(events.slip, way), "NameError")
+
+    def test_branches_run_side_by_side_and_each_wait_wakes_the_task(self) -> None:
+        for is_group in (False, True):
+            with mock.patch("tenure.steps._watcher.warn_of_foreign_work") as warn:
+                task = self.client.submit(events.branches, is_group)
+                self.until(lambda: task.status().get("waits_for"))  # noqa: B023
+                task.signal("go-b", 2)
+                self.until(lambda: SEEN[task.id] == ["b"])  # noqa: B023
+                task.signal("go-a", 1)
+                assert task.result(60) == [["a", 1], ["b", 2], [1, 2]] and not warn.called
+
+    def test_a_wait_ends_while_a_sibling_runs(self) -> None:
+        task = self.client.submit(events.wait_beside_code)
+        self.until(task.steps)
+        task.signal("go", None)
+        assert (task.result(60), task.status()["attempts"]) == (None, 1)
+
+    def test_a_sibling_is_stored_before_an_error_is_reported(self) -> None:
+        task = self.client.submit(events.fail_beside_code)
+        self.fails(task, "OSError: down")
+        assert [(step.name, step.state) for step in task.steps()] == [("slow", "done")]
+
+    def test_a_timeout_around_a_wait_and_the_options_of_a_decorator_get_warnings(self) -> None:
+        with self.assertLogs("tenure", "WARNING") as logs:
+            task = self.client.submit(events.limited_wait)
+            self.await_wait(task, "go")
+            task.signal("go", 1)
+            assert (task.result(60), self.client.submit(events.decorated_step).result(60)) == (1, None)
+        assert "its own `timeout`" in str(logs.output) and "without the limits of its decorator" in str(logs.output)
+
+    def test_a_race_of_asyncio_decides_nothing(self) -> None:
+        with self.assertLogs("tenure", "WARNING") as logs:
+            task = self.client.submit(events.race_of_asyncio)
+            self.check_pause(task, "", "decide a race with `first`")
+        assert "race of asyncio" in str(logs.output) and not SEEN[task.id]
+
+    def test_each_attempt_gets_the_same_winners(self) -> None:
+        task = self.client.submit(events.race)
+        for wait, signal in (("c", "go"), ("d", "more")):
+            self.await_wait(task, wait)
+            task.signal(signal, 7)
+        assert task.result(60) == [["pack", [1, 2]], [None, None], ["go", 7], [1, 2], 7]
+
+    def test_each_round_has_its_own_arguments_and_keys(self) -> None:
+        assert self.client.submit(events.rounds, 2).result(60) == [2, 3]
+
+    def test_a_step_has_its_own_retries_and_stores_its_last_error(self) -> None:
+        task = self.client.submit(events.stubborn, retries=3)
+        self.await_wait(task, "mail")
+        task.skip("mail")
+        self.fails(task, "not yet")
+        assert (len(SEEN[task.id]), task.status()["attempts"]) == (2 + 3, 2)
+
+    def test_nothing_follows_a_timeout_before_its_code_has_ended(self) -> None:
+        assert self.client.submit(events.too_slow).result(60) == ["ended"] * 2
 
     def test_a_plain_function_does_not_block_the_loop(self) -> None:
         assert self.client.submit(flows.block).result(60)

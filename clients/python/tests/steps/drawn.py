@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from dataclasses import dataclass
 from pathlib import Path
@@ -40,14 +41,26 @@ def counted(seed: int, ledger: str) -> Any:
     return act(seed, ledger)
 
 
+def outcome_of(value: Any) -> Any:
+    return type(value.__cause__).__name__ if isinstance(value, tenure.StepFailed) else value
+
+
+async def gathered(name: str, amount: int, ledger: str) -> list[Any]:
+    run = tenure.current()
+    steps = [run.step_async(f"{name}-{more}", lambda it: act(it, ledger), amount + more) for more in range(2)]
+    child = run.call_async(name, act.with_args(amount + 2, ledger))
+    return [*map(outcome_of, await asyncio.gather(*steps, child, return_exceptions=True))]
+
+
 @tenure.task(retry_on=(), retries=0)
-def workflow(seed: int, names: set[str], ledger: str) -> tuple[list[str], int]:
+def workflow(seed: int, names: set[str], ledger: str, past: Any = None) -> tuple[list[str], int]:
     """Return all that was seen, and the sum of the effects. The test replaces the process at each ``boundary``."""
-    run, seen, total = tenure.current(), [f"{seed} {list(names)}"], 0
-    signals = {"tagged": Any, "plain": set[str]}
-    for number in range(LENGTH):
+    run, types = tenure.current(), {"tagged": Any, "plain": set[str]}
+    seen, total, signals = past or ([f"{seed} {list(names)}"], 0, [*types])
+    for number in range(len(seen) - 1, LENGTH):
         dice, name = random.Random(repr(seen)), f"step-{number}"
-        kind, amount = dice.choice(["step"] * 4 + ["call", "map", "timeout", *signals]), dice.randrange(1000)
+        kind = dice.choice(["step"] * 4 + ["call", "map", "gather", "first", "timeout", *signals])
+        amount = dice.randrange(1000)
         try:
             if kind == "step":
                 value = run.step(name, counted, amount, ledger)
@@ -57,10 +70,16 @@ def workflow(seed: int, names: set[str], ledger: str) -> tuple[list[str], int]:
             elif kind == "map":
                 outcomes = run.map(name, [act.with_args(amount + more, ledger) for more in range(2)])
                 value = [it.state if isinstance(it, tenure.ChildFailed) else it for it in outcomes]
+            elif kind == "gather":
+                value = asyncio.run(gathered(name, amount, ledger))
+            elif kind == "first":
+                child = run.start(f"child-{number}", act.with_args(amount, ledger))
+                value = run.first(name, "never", child, run.timer(f"end-{number}", DAY))
             elif kind == "timeout":
                 value = run.signal(name, 0, default="late")
             else:
-                value = run.signal(kind, type=signals.pop(kind)) - {"ann"}
+                signals.remove(kind)
+                value = run.signal(kind, type=types[kind]) - {"ann"}
         except Declined as error:
             value = [error.code, error.cards, error.__cause__.__cause__]
         except tenure.ChildFailed as error:
@@ -69,4 +88,6 @@ def workflow(seed: int, names: set[str], ledger: str) -> tuple[list[str], int]:
             value = [str(error), error.__cause__, error.__cause__.__cause__]
         seen.append(f"{kind}: {value!r}")
         run.sleep(f"boundary-{number}", DAY)
+        if dice.random() < 0.2:
+            run.restart(seed, names, ledger, (seen, total, signals))
     return seen, total

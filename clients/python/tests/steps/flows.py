@@ -188,12 +188,6 @@ def misuse(way: str) -> None:
         ways[way]()
 
 
-@tenure.task
-async def gather_steps() -> None:
-    run = tenure.current()
-    await asyncio.gather(*(run.step_async(name, asyncio.sleep, 0) for name in "ab"), return_exceptions=True)
-
-
 @tenure.task(retries=0)
 async def time_out() -> None:
     with suppress(asyncio.TimeoutError):

@@ -8,6 +8,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from mock_cluster import Answer, MockCluster
 
+from tenure.steps._records import is_ready
+
 Document = dict[str, Any]
 
 
@@ -101,15 +103,27 @@ class MockSteps(MockCluster):
                 self.counters[effect["add"]] = self.counters.get(effect["add"], 0) + effect["by"]
         return step
 
+    def on_retry(self, task: Document, name: str, body: Document) -> Document:
+        step = self.open(task, name, "run")
+        step.update(tries=body["tries"], is_resting=body["pause_ms"] > 0)
+        return step
+
     def on_blame(self, task: Document, name: str, body: Document) -> Document:
         return self.open(task, name, "run", "children")
 
     def on_wait(self, task: Document, name: str, body: Document) -> Document:
         kind = "sleep" if body["for"] == "time" else "signal"
         step = self.open(task, name, kind, "sleep")
+        step["of"] = body.get("of", ())
+        self.decide(step, self.steps[task["id"]])
         is_due = body.get("timeout_ms") == 0 or body.get("until", "z") < datetime.now(timezone.utc).isoformat()
         step.update(kind=kind, state="elapsed" if is_due and step["state"] == "pending" else step["state"])
         return step
+
+    def decide(self, step: Document, steps: dict[str, Document]) -> None:
+        for source in filter(None, map(steps.get, step.get("of", ()))):
+            if step["state"] == "pending" != source["state"]:
+                step.update(state="done", winner=source["name"], output=source.get("output"))
 
     def on_signal(self, task: Document, name: str, body: Document) -> Document:
         step = self.open(task, name, "signal")
@@ -119,8 +133,9 @@ class MockSteps(MockCluster):
         return step
 
     def on_skip(self, task: Document, name: str, body: Document) -> Document:
-        step = self.open(task, name, "sleep", "signal")
-        step["state"] = "elapsed" if step["state"] == "pending" else step["state"]
+        step = self.open(task, name, "sleep", "signal", "run")
+        if not step.pop("is_resting", False) and step["state"] == "pending":
+            step["state"] = "elapsed"
         return step
 
     def on_children(self, task: Document, name: str, body: Document) -> Document:
@@ -142,7 +157,8 @@ class MockSteps(MockCluster):
             for step in steps.values():
                 if step["state"] == "pending" and "children" in step:
                     self.join(step, step["children"])
-            if task["state"] == "asleep" and steps[task["awaits"]]["state"] != "pending":
+                self.decide(step, steps)
+            if task["state"] == "asleep" and any(is_ready(steps[name]) for name in task["awaits"]):
                 task["state"], has_woken = "pending", True
             is_undoing = "undoing" in task and not self.view(task["undoing"])["is_final"]
             if task["state"] in ("failed", "cancelled") and task.get("undos") and not is_undoing:
@@ -155,11 +171,14 @@ class MockSteps(MockCluster):
         children.update(done=states.count("done"), failed=states.count("failed"))
         if children["done"] + children["failed"] == children["total"]:
             step["state"] = "done"
+            if children["total"] == 1:
+                (only,) = self.page_of_children(children["job"], 1)["tasks"]
+                children["only"] = {"summary": only.pop("input"), **only}
 
     def view(self, id: str) -> Document:
         task, view = self.tasks[id], super().view(id)
         if task["state"] == "asleep":
-            return {**view, "state": "pending", "waits_for": self.steps[id][task["awaits"]]}
+            return {**view, "state": "pending", "waits_for": self.steps[id][task["awaits"][0]]}
         return {**view, "state": "pending", "pause": task["pause"]} if task["state"] == "paused" else view
 
     def of_worker(self, id: str, worker: Document, verb: str, body: Document) -> Answer:
@@ -169,10 +188,13 @@ class MockSteps(MockCluster):
         task = next(task for task in self.tasks.values() if task.get("fence") == body["fence"])
         if verb == "release":
             task["state"] = "pending"
+        elif restart := body.get("restart"):
+            task.update(state="pending", payload_text=restart["payload"], restarts=task.get("restarts", 0) + 1)
+            self.steps[task["id"]] = {name: it for name, it in self.steps[task["id"]].items() if not it["is_reached"]}
         elif "pause" in body:
             task.update(state="paused", pause={"step": body["name"], "why": body["pause"]})
         else:
-            task.update(state="asleep", awaits=body["name"])
+            task.update(state="asleep", awaits=[body["name"], *body.get("also", ())])
         task.update(message=None, retries=task.get("retries", 3) + 1, waits=task.get("waits", 0) + 1)
         self.changed.notify_all()
         return 200, {"state": "pending"}
@@ -182,4 +204,6 @@ class MockSteps(MockCluster):
         if "previous" in given:
             given["previous"]["skipped"] = task.get("waits", 0)
         given["is_child"], given["undoes_step"] = "job" in task, task.get("undoes_step", False)
-        return {**given, "has_steps": task.get("has_steps", False), "step_key": task["once_key"]}
+        restarts = given["restarts"] = task.get("restarts", 0)
+        key = f"{task['once_key']}/round-{restarts}" if restarts else task["once_key"]
+        return {**given, "has_steps": task.get("has_steps", False), "step_key": key}

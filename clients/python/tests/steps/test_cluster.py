@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from unittest import mock
 
 import tenure.testing
-from steps import cases, flows
+from steps import cases, events, flows
 from tenure._forms.arguments import Parameters
 
 
@@ -51,10 +51,14 @@ class InThreads(Real, cases.InThreads):
                 task.skip("rest")
                 assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
 
+    def test_the_last_write_of_a_key_counts(self) -> None:
+        self.client.submit(events.status_keys).result(60)
+        assert [self.client.kv.get(key).text for key in ("by-step", "by-result")] == ["paid", "shipped"]
+
     def test_a_sleep_and_a_timeout_end_by_themselves(self) -> None:
         assert self.client.submit(flows.nap).result(60) == "late"
 
-    def test_a_limit_of_the_cluster_fails_the_task_for_good(self) -> None:
+    def test_a_wait_fails_a_task_that_runs_at_most_once(self) -> None:
         self.fails(self.client.submit(flows.rebound, "cart", at_most_once=True), "the step `rest` was refused")
 
 

@@ -11,10 +11,11 @@ from mock_cluster import Answer
 from real_cluster import TESTS
 
 import tenure
-from steps import cases, flows
+from steps import cases, events, flows
 from steps.flows import SEEN
 from steps.mock_steps import MockSteps
 from tenure._worker.runner import Runner
+from tenure.steps._operations import Operations
 
 FULL = (507, {"code": "quota", "detail": "the cluster is full"})
 
@@ -109,11 +110,21 @@ class InThreads(Mocked, cases.InThreads):
         self.answer("/children", FULL)
         self.check_pause(self.client.submit(flows.fan_out, 2), "pack", "the cluster is full")
 
-    def test_a_limit_fails_the_task(self) -> None:
-        self.answer("/store", (413, {"code": "too-large", "detail": "at most 1000 steps"}))
-        task = self.client.submit(flows.three, 1)
-        self.fails(task, "the step `a` was refused: at most 1000 steps")
-        assert task.status()["attempts"] == 1
+    def test_a_refused_value_holds_the_task_so_that_its_code_does_not_repeat(self) -> None:
+        self.answer("/store", None, (413, {"code": "too-large", "detail": "at most 1000 steps"}))
+        self.check_pause(self.client.submit(flows.three, 1), "b", "the step `b` was refused: at most 1000 steps")
+        assert dict(self.cluster.bodies)["suspend"]["needs_resume"]
+
+    def test_a_race_and_a_retry_pause_on_an_older_node(self) -> None:
+        self.answer("/wait", None, (422, {"code": "invalid", "detail": "invalid request: unknown field `of`"}))
+        self.check_pause(self.client.submit(events.race), "", "needs cluster version 9")
+        self.answer("/retry", (404, {"code": "not-found", "detail": "no such path: /v1/tasks/t1/steps/retry"}))
+        self.check_pause(self.client.submit(events.stubborn), "mail", "needs cluster version 9")
+
+    def test_a_call_takes_its_result_from_its_step(self) -> None:
+        task = self.client.submit(flows.fail_after_waits)
+        task.result(60)
+        assert not [line for line in self.cluster.requests if "/v1/jobs/fail_after_waits" in line]
 
     def test_trouble_that_is_not_that_of_the_task_pauses_it(self) -> None:
         for status, code in ((500, "internal"), (401, "unauthorized")):
@@ -136,7 +147,8 @@ class InThreads(Mocked, cases.InThreads):
     def test_a_failure_is_reported_after_the_code_of_its_step(self) -> None:
         for way, release in flows.RELEASES.items():
             self.addCleanup(release.set)
-            with mock.patch.object(Runner, "_await_work", autospec=True, side_effect=Runner._await_work) as awaiting:
+            cls, method = (Runner, "_await_work") if way == "cancel" else (Operations, "until_idle")
+            with mock.patch.object(cls, method, autospec=True, side_effect=getattr(cls, method)) as awaiting:
                 task = self.client.submit(flows.abandon, way)
                 self.until(lambda: awaiting.called or task.status()["is_final"])  # noqa: B023
             assert not task.status()["is_final"]

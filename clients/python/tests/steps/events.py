@@ -1,0 +1,161 @@
+"""The workflows of the tests that have branches, races, tries, restarts and mistakes."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any
+
+import tenure
+from steps.flows import DAY, SEEN, fail, note, pack, text
+
+
+async def together(*branches: Any) -> list[Any]:
+    """Join branches in a group, which cancels the others at an error. Before Python 3.11, there is none."""
+    if not hasattr(asyncio, "TaskGroup"):
+        return await asyncio.gather(*branches)
+    async with asyncio.TaskGroup() as group:
+        tasks = [*map(group.create_task, branches)]
+    return [task.result() for task in tasks]
+
+
+async def until(condition: Any) -> None:
+    while not condition():
+        await asyncio.sleep(0.005)
+
+
+@tenure.task(retries=0)
+async def branches(is_group: bool) -> list[Any]:
+    run, barrier = tenure.current(), threading.Barrier(2, timeout=60)
+
+    def meet() -> str:
+        barrier.wait()
+        return run.step_key.rpartition("/")[2]
+
+    async def branch(name: str) -> list[Any]:
+        values = [await run.step_async(name, meet), await run.signal_async(f"go-{name}")]
+        await run.step_async(f"end-{name}", SEEN[run.task].append, name)
+        return values
+
+    join = together if is_group else asyncio.gather
+    return await join(branch("a"), branch("b"), run.call_async("pack", pack.with_args(1)))
+
+
+@tenure.task(retries=0)
+async def wait_beside_code() -> None:
+    run, has_signal = tenure.current(), asyncio.Event()
+
+    async def listen() -> None:
+        await run.signal_async("go")
+        has_signal.set()
+
+    await asyncio.gather(run.step_async("work", has_signal.wait), listen())
+
+
+@tenure.task(retries=0)
+async def fail_beside_code() -> None:
+    run = tenure.current()
+    await together(run.step_async("slow", until, lambda: run._ending), run.step_async("mail", fail, OSError("down")))
+
+
+@tenure.task(retries=0)
+async def limited_wait() -> Any:
+    return await asyncio.wait_for(tenure.current().signal_async("go"), 3600)
+
+
+@tenure.task(retries=0)
+async def race_of_asyncio() -> None:
+    run = tenure.current()
+    racers = [*map(asyncio.ensure_future, (run.step_async("fast", text), run.signal_async("slow")))]
+    await asyncio.wait(racers, return_when=asyncio.FIRST_COMPLETED)
+    racers[1].cancel()
+    await run.step_async("next", SEEN[run.task].append, "next")
+
+
+@tenure.task(retries=0)
+def race() -> list[Any]:
+    run = tenure.current()
+    child, end = run.start("pack", pack.with_args(1)), run.timer("end", DAY)
+    seen = [run.first("a", "go", child, end), run.first("b", "go", end, timeout=0), run.first("c", "go", end)]
+    return [*seen, child.result(), run.signal("d", of="more", type=int)]
+
+
+@tenure.task(retries=0)
+def rounds(left: int, *, keys: tuple[str, ...] = ()) -> list[Any]:
+    run = tenure.current()
+    keys = (*keys, run.step("key", lambda: run.step_key))
+    return run.restart(left=left - 1, keys=keys) if left else [run.restarts, len(set(keys))]
+
+
+@tenure.task(retries=0)
+def stubborn() -> None:
+    run = tenure.current()
+    with suppress(OSError):
+        run.with_options(retries=1, backoff=DAY).step("mail", fail, OSError("down"), run.task)
+    run.with_options(retries=2).step("poll", fail, tenure.Retry("not yet", after=0), run.task)
+
+
+@tenure.task(retries=0)
+async def too_slow() -> list[str]:
+    run = tenure.current()
+
+    def block() -> None:
+        while not run.is_suspended:
+            time.sleep(0.005)
+        SEEN[run.task].append("ended")
+
+    brief = run.with_options(retries=0, timeout=0.05)
+    with suppress(TimeoutError):
+        await brief.step_async("async", asyncio.sleep, 60)
+    with suppress(TimeoutError):
+        await brief.step_async("thread", block)
+    with suppress(TimeoutError):
+        brief.step("blocking", block)
+    return SEEN[run.task]
+
+
+@tenure.task(retries=0, pause_on=KeyError)
+def slip(way: str) -> None:
+    run = tenure.current()
+    run.step("charge", text, undo=note.with_args(run.task, "refund"))
+    ways = {
+        "twice": lambda: run.sleep("charge", 0),
+        "name": lambda: fail(NameError("loger")),
+        "argument": lambda: run.call("a", pack),
+        "option": lambda: run.step("a", text, retries=1),
+        "value": lambda: run.step("a", object),
+        "chosen": lambda: run.step("a", fail, KeyError("card")),
+        "inside": lambda: run.step("a", fail, NameError("loger")),
+        "stored": lambda: run.with_options(retries=0).step("a", fail, NameError("loger")),
+    }
+    ways[way]()
+
+
+@tenure.task(retries=0)
+async def stray_effect() -> None:
+    run, done = tenure.current(), asyncio.Event()
+
+    async def write() -> None:
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(run.add, "stray")
+        done.set()
+
+    await asyncio.gather(run.step_async("a", done.wait), run.step_async("b", write))
+
+
+@tenure.task(retries=0)
+def decorated_step() -> None:
+    tenure.current().step("a", note, "", "")
+
+
+@tenure.task(retries=0)
+def status_keys() -> None:
+    run = tenure.current()
+    for key in ("by-step", "by-result"):
+        run.put(key, "new")
+    run.step("paid", run.put, "by-step", "paid")
+    run.sleep("rest", 0.05)
+    run.put("by-result", "shipped")
