@@ -71,6 +71,7 @@ fn event(view: &TaskView, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent
         HistoryEvent::Released(cause) => {
             (TaskEventKind::Released, format!("{attempt} taken back: {}", explanation(*cause)))
         }
+        HistoryEvent::Done if line.attempt == 0 => (TaskEventKind::Done, "done: a client gave its result".to_owned()),
         HistoryEvent::Done => (TaskEventKind::Done, format!("{attempt} done: its result is recorded")),
         // The task ended between two attempts.
         HistoryEvent::Failed(message) if line.attempt == 0 => (TaskEventKind::Failed, format!("failed: {message}")),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
-    State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
+    State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
 };
 use protocol::{ClusterTime, Fence, TaskId};
 
@@ -204,7 +204,9 @@ impl Laws {
         }
         let schedule = options.schedule.clone().or_else(|| self.tasks.get(&dead?)?.schedule.clone());
         let (input, limits) = (found.spec.payload.clone(), found.plan.limits.clone());
-        self.tasks.insert(id, Task { parent, key, resumes, schedule, input, limits, ..task });
+        let viewed = Vec::<Option<TaskDetails>>::try_from(state.query(&Query::Details(vec![id], TaskPart::View)));
+        let deadline = viewed.ok().and_then(|mut all| all.pop()??.plan?.deadline);
+        self.tasks.insert(id, Task { parent, key, resumes, schedule, input, limits, deadline, ..task });
         self.open.insert(id);
         if let Some(dead) = dead {
             require(!self.is_replayed(dead), || format!("D45 {id} replays {dead} once more"))?;
@@ -339,7 +341,7 @@ impl Laws {
                     if has_ended { it.outcome == Some(StepOutcome::Elapsed) } else { it.winner.is_none() }
                 };
                 if step.is_resting() || records(state, *id).iter().any(|it| it.name == *name && has_elapsed(it)) {
-                    step.elapse(state.time());
+                    step.expire(state.time());
                 }
             }
         }

@@ -41,6 +41,7 @@ pub struct Task {
     /// All signals that its queue has accepted, in their order.
     pub sent: Vec<Sent>,
     pub input: Bytes,
+    pub deadline: Option<ClusterTime>,
     pub restarts: u32,
     /// The children of its earlier rounds.
     pub former_children: Vec<TaskId>,
@@ -78,6 +79,8 @@ pub struct Step {
     of: Vec<String>,
     winner: Option<String>,
     taken_by: Option<String>,
+    /// The index of the queued signal that it has taken.
+    queued: Option<usize>,
     /// The number of all its children, unless a replay has taken them over.
     pub total: Option<u64>,
     pub children: Vec<TaskId>,
@@ -150,6 +153,7 @@ impl Task {
         let repeated: Vec<_> = begun.iter().copied().skip_while(|name| Some(name.as_str()) != from_step).collect();
         let mut replay = Self { resumes: self.resumes.or(Some(id)), ..Self::default() };
         (replay.sent, replay.restarts) = (self.sent.clone(), self.restarts);
+        repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[*name]));
         let has_taker = |wait: &String| !repeated.contains(&wait);
         for name in self.path.iter().filter(|name| !repeated.contains(name)) {
             let step = self.steps.get_mut(name).expect("the path names steps");
@@ -331,6 +335,7 @@ impl Step {
             of: Vec::new(),
             winner: None,
             taken_by: None,
+            queued: None,
             total: None,
             children,
         }
@@ -342,6 +347,11 @@ impl Step {
 
     pub fn is_resting(&self) -> bool {
         self.kind == StepKind::Run && self.until.is_some()
+    }
+
+    /// Follows its timer. A sleep ends at its own time, however late the entry is.
+    pub fn expire(&mut self, now: ClusterTime) {
+        self.elapse(self.until.filter(|_| self.kind == StepKind::Sleep).unwrap_or(now));
     }
 
     /// Ends its wait or its rest.

@@ -78,6 +78,9 @@ async fn each_remedy_ends_a_pause() {
         assert_eq!(flow.get(path).await.pointer(field), Some(&expected));
         flow.wake().await;
     }
+    flow.report("suspend", json!({ "name": "a", "pause": "too large" })).await.unwrap();
+    flow.send("resume", json!({ "result": "9" })).await.unwrap();
+    assert!(flow.get("").await.to_string().contains("done: a client gave its result"));
 }
 
 #[tokio::test]

@@ -59,6 +59,13 @@ impl Task {
         self.end.is_none().then(|| self.sent.push(signal))
     }
 
+    /// Queues the signal again that a wait of its original has taken.
+    pub(super) fn return_signal_of(&mut self, wait: &Step) {
+        if let (Some(index), Some(StepOutcome::Value(value))) = (wait.queued, &wait.outcome) {
+            (self.sent[index].is_taken, self.sent[index].value) = (false, value.clone());
+        }
+    }
+
     pub(super) fn decide(&mut self, wait: &str, now: ClusterTime) {
         if let Some(winner) = self.candidates(wait).into_iter().min() {
             self.take(wait, winner, now);
@@ -93,6 +100,7 @@ impl Task {
             (None, _) => Bytes::new(),
         };
         let step = self.steps.get_mut(wait).expect("it has a candidate");
+        step.queued = winner.queued;
         step.winner = Some(winner.name).filter(|name| name != wait);
         step.finish(StepOutcome::Value(value), now);
     }

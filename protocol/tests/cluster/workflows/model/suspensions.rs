@@ -26,6 +26,7 @@ impl Task {
     pub fn remedy(&mut self, remedy: &Remedy, now: ClusterTime) -> Option<()> {
         self.pause.as_ref()?;
         match remedy {
+            Remedy::Finish(_) if self.deadline.is_some_and(|deadline| deadline <= now) => return None,
             Remedy::Retry | Remedy::Finish(_) => {}
             Remedy::Value { step, value } => {
                 let step = Some(self.step(step, StepKind::Run)).filter(|step| step.kind == StepKind::Run)?;

@@ -32,6 +32,8 @@ impl Tasks {
                 Chore::Cancel(phase) => {
                     let task = self.jobs.first_task((id, 1), &[phase]).expect("the counts agree with the index");
                     let reason = match status.is_cancelled() {
+                        // A parent that has ended keeps its jobs until their members have stopped.
+                        true if status.is_owned && status.is_removed => PARENT_RESTARTED,
                         true if status.is_owned => PARENT_ENDED,
                         true => CANCELLED,
                         false => TOO_MANY_FAILURES,
@@ -118,5 +120,6 @@ impl Jobs {
 // The state stores these texts, so they never change.
 const CANCELLED: &str = "its job was cancelled";
 const PARENT_ENDED: &str = "its parent has ended";
+const PARENT_RESTARTED: &str = "its parent has restarted";
 const TOO_MANY_FAILURES: &str = "its job has stopped after too many failures";
 const ABANDONED: &str = "the job was never closed, and has had no work for a day";

@@ -79,6 +79,7 @@ impl Workflows {
         for source in wait.of.iter().filter(|source| is_on(Bug::LoserTakesSignal) && **source != first.source) {
             self.candidate(task, source).into_iter().for_each(|loser| self.use_up(task, &loser, &wait.name));
         }
+        wait.queued_as = first.number;
         wait.winner = (!wait.of.is_empty()).then_some(first.source);
         Ok(())
     }

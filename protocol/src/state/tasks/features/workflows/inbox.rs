@@ -5,8 +5,9 @@
 //! # Invariants
 //!
 //! * A taken signal stays without its value, so that its repetition is recognised.
-//! * A row gets the next number of its task when it arrives, and again when it is taken.
+//! * A row gets the next number of its task when it arrives, and again when it is taken. Its first number stays free.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -42,6 +43,8 @@ pub(in crate::state) struct QueuedSignal {
     pub(super) arrived: ClusterTime,
     /// `None` if a wait has taken it.
     pub(super) value: Option<Bytes>,
+    /// Its number before a wait took it.
+    queued_as: Option<u64>,
 }
 
 /// The numbers of the signals of one task, and the size of their values in bytes.
@@ -62,7 +65,13 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let Target { task, name, .. } = target;
-        let signal = QueuedSignal { name: name.into(), id: id.into(), arrived: step.time, value: Some(value.clone()) };
+        let signal = QueuedSignal {
+            name: name.into(),
+            id: id.into(),
+            arrived: step.time,
+            value: Some(value.clone()),
+            queued_as: None,
+        };
         signal.check()?;
         if self.stage(task).is_some() && self.workflows.inbox.knows(task, &signal) {
             return Ok(());
@@ -106,18 +115,25 @@ impl Inbox {
 
     /// Takes a signal out of its queue, and remembers its id.
     pub(super) fn take(&mut self, task: TaskId, number: u64) {
+        let next = self.next_number(task);
         let signal = self.remove(task, number);
-        self.push(task, QueuedSignal { value: None, ..signal });
+        self.insert(task, next, QueuedSignal { value: None, queued_as: Some(number), ..signal });
         if self.load(task).taken > KEPT_SIGNAL_IDS {
             let &(_, oldest) = self.taken.get_next(&(task, 0)).expect("the load agrees with the index");
             self.remove(task, oldest);
         }
     }
 
-    /// Gives a new task the rows of an earlier one.
-    pub(super) fn copy(&mut self, from: TaskId, to: TaskId) {
+    /// Gives a new task the rows of an earlier one. The `returned` signals get their numbers and values back.
+    pub(super) fn copy(&mut self, from: TaskId, to: TaskId, mut returned: BTreeMap<u64, Bytes>) {
         for number in Vec::from_iter(self.numbers(from)) {
-            self.insert(to, number, self.rows[&(from, number)].clone());
+            let signal = self.rows[&(from, number)].clone();
+            match signal.queued_as.and_then(|first| returned.remove_entry(&first)) {
+                Some((first, value)) => {
+                    self.insert(to, first, QueuedSignal { value: Some(value), queued_as: None, ..signal })
+                }
+                None => self.insert(to, number, signal),
+            }
         }
     }
 
@@ -130,7 +146,8 @@ impl Inbox {
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, task: TaskId, number: u64, signal: QueuedSignal) -> bool {
         let is_new = !self.rows.contains_key(&(task, number)) && !self.knows(task, &signal);
-        let is_sound = is_new && number < u64::MAX / 2 && signal.check().is_ok();
+        let can_return = signal.queued_as.is_none_or(|first| first < number && !self.rows.contains_key(&(task, first)));
+        let is_sound = is_new && can_return && number < u64::MAX / 2 && signal.check().is_ok();
         if is_sound {
             self.insert(task, number, signal);
         }
@@ -150,8 +167,11 @@ impl Inbox {
     }
 
     fn push(&mut self, task: TaskId, signal: QueuedSignal) {
-        let last = self.numbers(task).next_back().unwrap_or(0);
-        self.insert(task, last + 1, signal);
+        self.insert(task, self.next_number(task), signal);
+    }
+
+    fn next_number(&self, task: TaskId) -> u64 {
+        self.numbers(task).next_back().unwrap_or(0) + 1
     }
 
     fn insert(&mut self, task: TaskId, number: u64, signal: QueuedSignal) {

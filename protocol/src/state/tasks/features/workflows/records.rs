@@ -57,7 +57,7 @@ numbered! {
         13, V9 => pub error_detail: Option<String>,
         /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
         14, V9 => pub blamed_by: Option<u32>,
-        /// The numbers of all steps and of those that had begun, when an attempt came to it after a client had named it.
+        /// If a client named it first: the number of all steps when an attempt came to it, and its turn among such steps.
         15, V9 => pub reached_after: Option<(u32, u32)>,
         /// The signals and steps for the [first](super::StepAction::First) of which it waits.
         16, V9 => pub of: Vec<String>,
@@ -79,6 +79,8 @@ numbered! {
         24, V9 => pub only_child: Option<Box<MemberView>>,
         /// True if an operator has drained the worker. Only in answers to the operations of an attempt.
         25, V9 => pub is_draining: bool,
+        /// The number that its signal had in the queue, if it has taken one from there.
+        26, V9 => pub queued_as: Option<u64>,
     }
 }
 
@@ -210,12 +212,13 @@ impl StepRecord {
 
     /// Returns an open step of this kind in its place, with its undo task.
     pub(super) fn blank(&self, kind: StepKind) -> Self {
-        Self { has_undo: self.has_undo, attempt: self.attempt, ..Self::new(self.name.clone(), kind, self.number) }
+        let Self { has_undo, attempt, reached_after, .. } = *self;
+        Self { has_undo, attempt, reached_after, ..Self::new(self.name.clone(), kind, self.number) }
     }
 
     /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
     pub(super) fn position(&self) -> (u32, Option<u32>) {
-        self.reached_after.map_or((self.number, None), |(all, begun)| (all, Some(begun)))
+        self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
     }
 
     pub(super) fn end(&mut self, outcome: StepOutcome, now: ClusterTime) {

@@ -41,6 +41,8 @@ impl State {
                 tasks.check_input(target, &input)?;
                 tasks.begin_round(task, &Restart::new(input), tasks.has_begun(task));
             }
+            // The next `Expire` fails the task (D10).
+            Remedy::Finish(_) if tasks.plans.is_overdue(task, step.time) => return Err(Refused::Ended),
             Remedy::Finish(output) => {
                 check_size(output.len(), MAX_VALUE).and(target.check_room(output.len()))?;
                 tasks.end_with_result(task, output.clone(), step);

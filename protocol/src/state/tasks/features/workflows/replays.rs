@@ -73,7 +73,6 @@ impl Tasks {
         let (first, Options { key_round, restarts, .. }) = (Resumed::of(&record), record.options.unpack());
         let steps = self.kept_steps(&record, first_step.as_deref());
         let has_steps = !steps.is_empty() || restarts > 0;
-        self.workflows.inbox.copy(from, to);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
             if let Some(children) = &record.children {
                 self.jobs.pass_on(children.job, to);
@@ -82,7 +81,21 @@ impl Tasks {
                 StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, unread_by: None, ..record };
             self.workflows.put(to, StoredStep { record, until });
         }
+        self.pass_queue(from, to);
         Options { has_steps, resumes: Some(Box::new(first)), key_round, restarts, ..options }
+    }
+
+    /// Gives a replay the queue of its original, with the signals of the waits that it has not taken over.
+    fn pass_queue(&mut self, from: TaskId, to: TaskId) {
+        let steps = self.workflows.steps_after(from, "").map(|stored| &stored.record);
+        let repeated = steps.filter(|step| self.workflows.step(to, &step.name).is_none());
+        let returned = repeated
+            .filter_map(|wait| match &wait.outcome {
+                Some(StepOutcome::Value(value)) => Some((wait.queued_as?, value.clone())),
+                _ => None,
+            })
+            .collect();
+        self.workflows.inbox.copy(from, to, returned);
     }
 
     /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.

@@ -76,7 +76,8 @@ impl Tasks {
         steps.retain(|stored| stored.record.untaken_signal().is_some());
         steps.order_by_key(|stored| stored.record.number);
         for (number, signal) in (1..).zip(steps) {
-            self.workflows.put(id, StoredStep { record: StepRecord { number, ..signal.record.clone() }, until: None });
+            let record = StepRecord { number, reached_after: None, ..signal.record.clone() };
+            self.workflows.put(id, StoredStep { record, until: None });
         }
     }
 }

@@ -188,8 +188,9 @@ impl Tasks {
             Some(early) => early.blank(kind),
         };
         if self.version >= Version::V9 {
-            let begun = self.workflows.steps_after(target.task, "").filter(|stored| stored.record.began.is_some());
-            record.reached_after = Some((self.workflows.size(target.task).steps, begun.count() as u32));
+            let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
+            let turn = last.map_or(0, |(_, turn)| turn.saturating_add(1));
+            record.reached_after = Some((self.workflows.size(target.task).steps, turn));
         }
         Ok(StoredStep { record, until: None })
     }

@@ -15,6 +15,7 @@ use crate::state::tasks::Tasks;
 use crate::state::tasks::features::plans::Moment;
 use crate::state::{Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
 use crate::types::{ClusterTime, Fence, TaskId, UnixTime};
+use crate::version::Version;
 
 impl Tasks {
     /// Begins a sleep, or a wait for a signal or for the first `of` some sources. The first request fixes its end.
@@ -139,13 +140,18 @@ impl Tasks {
     /// Ends a limited number of the waits whose time has come.
     pub(in crate::state) fn follow_waits(&mut self, now: ClusterTime, step: &mut Step<'_>) {
         for _ in 0..MAX_EXPIRED_AT_ONCE {
-            let Some((_, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
+            let Some((due, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
             if self.stage(task).is_none_or(TaskStage::is_final) {
                 self.workflows.edit(task, &name, |stored| stored.until = None);
             } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
                 self.end_rest(task, &name, step);
             } else {
-                self.workflows.edit(task, &name, |stored| stored.record.end(StepOutcome::Elapsed, step.time));
+                let has_races = self.version >= Version::V9;
+                self.workflows.edit(task, &name, |StoredStep { record, .. }| {
+                    // A race compares the ends of sleeps, so they must not depend on the delay of this entry (W17).
+                    let began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
+                    record.end(StepOutcome::Elapsed, began.map_or(step.time, |began| due.max(began)));
+                });
                 self.on_wait_ended(task, &name, step);
             }
         }

@@ -132,3 +132,32 @@ fn a_loop_that_takes_signals_and_restarts_does_not_grow() {
     // The ids of taken signals grow until their bound.
     assert_eq!(sizes[1], sizes[2]);
 }
+
+#[test]
+fn the_earlier_timer_wins_if_one_entry_has_ended_both() {
+    let mut world = limited();
+    let (id, fence) = world.start();
+    world.step(id, "long", StepAction::Sleep { fence, until: When::In(2 * SECOND) });
+    world.step(id, "short", StepAction::Sleep { fence, until: When::In(SECOND) });
+    world.advance(3 * SECOND);
+    world.pass(Duration::ZERO);
+    assert_eq!(world.step(id, "race", racing(fence, &["long", "short"])).winner.unwrap(), "short");
+}
+
+#[test]
+fn a_replay_from_a_race_takes_its_signals_again_in_their_order() {
+    let mut world = limited();
+    let mut live = world.start();
+    let items = ["tea", "cups", "milk", "jam"];
+    items.into_iter().for_each(|item| world.queue_item(live.0, item));
+    for first in ["b", "a"] {
+        assert_eq!(["a", "b", "c"].map(|name| world.take_item(live, name).unwrap()), items[..3]);
+        world.finish(live.0, live.1, failed("no", false));
+        let replay = world.replay_from(live.0, first);
+        world.reload();
+        live = world.grant_next(replay);
+    }
+    world.queue_item(live.0, "tea");
+    assert_eq!(["a", "b", "c", "d"].map(|name| world.take_item(live, name).unwrap()), items);
+    assert_eq!(world.details(live.0).queued_signals, 0);
+}

@@ -13,6 +13,13 @@ impl World {
         Vec::<Submitted>::try_from(self.try_replay(dead)).unwrap()[0].task
     }
 
+    pub(super) fn replay_from(&mut self, dead: TaskId, step: &str) -> TaskId {
+        let found = self.state.tasks.details(&[dead], TaskPart::Input, self.state.time).remove(0).unwrap();
+        let mut replay = found.definition.into_replay(dead);
+        replay.options.from_step = Some(step.into());
+        Vec::<Submitted>::try_from(self.client(Operation::submit(vec![replay]))).unwrap()[0].task
+    }
+
     /// Returns the names of the steps of a task, and the task whose keys they have.
     fn inheritance(&self, id: TaskId) -> (Vec<String>, Option<TaskId>) {
         let (options, steps) = (self.details(id).definition.options, self.steps(id));

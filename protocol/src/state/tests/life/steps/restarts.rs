@@ -119,3 +119,44 @@ fn progress_outlasts_a_wait_and_a_restart_but_no_failure() {
     world.finish(id, fence, failed("no", true));
     assert!(!is_shown(&mut world));
 }
+
+#[test]
+fn a_child_says_that_a_restart_has_cancelled_it() {
+    let mut world = limited();
+    let live = world.start();
+    let child = world.spawn(live, 1)[0];
+    world.grant_next(child);
+    world.begin_round(live, "");
+    world.pass(Duration::ZERO);
+    let state = world.view(child).state;
+    assert!(matches!(&state, TaskState::Cancelled { reason, .. } if reason == "its parent has restarted"), "{state:?}");
+}
+
+#[test]
+fn a_task_gets_no_result_after_its_deadline() {
+    let mut world = limited();
+    let (id, fence) = world.begin(TaskPlan { deadline: Some(When::In(SECOND)), ..TaskPlan::default() });
+    world.finish(id, fence, Outcome::Suspended(Suspension::hold("", "why")));
+    world.advance(SECOND);
+    let answer = world.client(Operation::Remedy { task: id, remedy: Remedy::Finish("late".into()) });
+    assert_eq!(answer, Answer::Refused(Refused::Ended));
+    world.pass(Duration::ZERO);
+    assert_eq!(world.state.task_stage(id), Some(TaskStage::Failed));
+}
+
+#[test]
+fn a_step_that_runs_again_comes_after_all_others() {
+    let mut world = limited();
+    let (id, mut fence) = world.start();
+    world.store((id, fence), "a");
+    world.store((id, fence), "b");
+    for name in ["b", "a"] {
+        world.finish(id, fence, Outcome::Suspended(Suspension::hold(name, "why")));
+        world.client(Operation::Remedy { task: id, remedy: Remedy::Rerun { step: name.into() } });
+        fence = world.grant_next(id).1;
+        world.store((id, fence), name);
+    }
+    world.finish(id, fence, failed("no", false));
+    let replay = world.replay_from(id, "a");
+    assert_eq!(Vec::from_iter(world.steps(replay).into_iter().map(|step| step.name)), ["b"]);
+}
