@@ -143,7 +143,11 @@ async fn a_mistake_pauses_and_undoes_nothing(client: &Client) {
         let task = client.submit::<misuse>(how.into()).retries(0).await.unwrap();
         let why = until_paused(client, task.id()).await.why;
         assert!(why.contains(words) && why.contains("tenure task resume"), "{how}: {why}");
-        assert_eq!(details(client, task.id()).await.needs_resume, matches!(how, "large" | "effect"), "{how}");
+        assert_eq!(
+            details(client, task.id()).await.needs_resume,
+            matches!(how, "large" | "effect" | "nested"),
+            "{how}"
+        );
         client.resume_task(task.id(), Remedy::Finish("null".into())).await.unwrap();
         task.result().await.unwrap();
         assert!(notes(&format!("misuse {how}")).is_empty(), "{how}");

@@ -7,7 +7,7 @@ use sdk::tasks::attached;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
 
-use super::{CALM, DAY, LONG, in_turn, note, notes, ready, until, until_asleep, until_noted};
+use super::{CALM, DAY, LONG, in_turn, note, notes, ready, until, until_asleep, until_noted, with_one_slot};
 
 /// Has each kind of step. Returns the signal, doubled by a child.
 #[task]
@@ -130,4 +130,33 @@ fn a_node_that_shuts_down_hands_a_task_over_between_two_steps() {
         let _new = worker().await.unwrap();
         assert_eq!(task.result().await, Ok(true), "no attempt was lost");
     });
+}
+
+/// Returns the attempt that has run its second step.
+#[task]
+async fn shift(cx: &TaskCx) -> Result<u32, TaskError> {
+    let first = cx.step("first", |_| async {
+        note("shift", "first");
+        until_noted("shift", "drained").await
+    });
+    first.await?;
+    cx.step("second", |_| async { Ok(cx.attempt().number) }).await
+}
+
+#[test]
+fn a_drained_worker_hands_a_task_over_between_two_steps() {
+    with_one_slot(
+        |node| node.task::<shift>(),
+        async |client| {
+            let task = client.submit::<shift>(()).retries(0).await.unwrap();
+            until_noted("shift", "first").await.unwrap();
+            let node = client.nodes().await.unwrap()[0].node;
+            client.drain_worker(node, Duration::ZERO).await.unwrap();
+            note("shift", "drained");
+            assert_eq!(client.drain_worker(node, LONG).await, Ok(0));
+            client.resume_worker(node).await.unwrap();
+            assert_eq!(task.result().await, Ok(2));
+            assert_eq!(notes("shift"), ["first", "drained"]);
+        },
+    );
 }

@@ -6,7 +6,7 @@ use futures_util::future::{join_all, select};
 use tenure::prelude::*;
 use tokio::sync::Barrier;
 
-use super::{DAY, note, notes, until, until_asleep, until_noted, with_one_slot};
+use super::{DAY, details, note, notes, until, until_asleep, until_noted, until_paused, unwind, with_one_slot};
 
 #[test]
 fn steps_run_side_by_side() {
@@ -16,6 +16,7 @@ fn steps_run_side_by_side() {
                 .task::<branches>()
                 .task::<relay>()
                 .task::<uneven>()
+                .task::<hasty>()
                 .task::<neglect>()
                 .task::<both>()
                 .task::<impatient>()
@@ -25,6 +26,7 @@ fn steps_run_side_by_side() {
             any_wait_wakes_the_task(client).await;
             a_wait_ends_while_code_runs(client).await;
             a_sibling_is_stored_before_a_failure(client).await;
+            dropped_code_is_undone_and_does_not_repeat(client).await;
             a_step_that_is_not_polled_holds_no_attempt(client).await;
             a_replay_repeats_all_steps_that_failed_together(client).await;
             a_timeout_around_a_wait_takes_no_branch(client).await;
@@ -107,6 +109,34 @@ async fn a_sibling_is_stored_before_a_failure(client: &Client) {
     let task = client.submit::<uneven>(()).retries(0).await.unwrap();
     assert_eq!(task.result().await, Err(Error::Task(TaskEnd::Failed("no".into()))));
     assert_eq!(client.steps(task.id()).await.unwrap()[0].name, "slow");
+}
+
+async fn hang(case: &str) -> Result<(), TaskError> {
+    note(case, "slow");
+    std::future::pending().await
+}
+
+/// Drops the code of one step at the stored error of another.
+#[task]
+async fn hasty(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    let slow = cx.step("slow", |_| hang(&case)).undo::<unwind>((case.clone(), "slow".into()));
+    let fast = cx.step("fast", |_| async {
+        until_noted(&case, "slow").await?;
+        Err::<(), _>(TaskError::fatal("no"))
+    });
+    let joined = tokio::try_join!(slow.into_future(), fast.into_future());
+    if case == "hasty catch" { Ok(()) } else { joined.map(drop) }
+}
+
+async fn dropped_code_is_undone_and_does_not_repeat(client: &Client) {
+    let task = client.submit::<hasty>("hasty".into()).await.unwrap();
+    assert_eq!(task.result().await, Err(Error::Task(TaskEnd::Failed("no".into()))));
+    until_noted("hasty", "undo slow").await.unwrap();
+
+    let task = client.submit::<hasty>("hasty catch".into()).await.unwrap();
+    assert_eq!(until_paused(client, task.id()).await.step, "slow");
+    assert!(details(client, task.id()).await.needs_resume);
+    assert_eq!(notes("hasty catch"), ["slow"]);
 }
 
 #[task]

@@ -80,6 +80,8 @@ impl TaskCx {
     /// * Await steps in the handler itself: none inside another step, and none in a spawned task.
     /// * Steps run side by side in `join!`, `try_join!` and `join_all`. The order in which they end is not stored, so a
     ///   race needs [`Self::first`], and not `select!`.
+    /// * At an error, `try_join!` drops the code of the other steps, and stores nothing of them. Return that error: their
+    ///   undo tasks then run, too. To let them finish, or to go on, use `join!`.
     /// * Code outside of steps runs again in each attempt. So clocks and random numbers belong inside steps.
     ///   Its [effects](TaskCx::effects) count only in the attempt that returns the result.
     /// * A `HashSet` or a `HashMap` has another order in each attempt, also as a stored value. The log of the task warns

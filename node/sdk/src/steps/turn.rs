@@ -53,9 +53,10 @@ impl<'a> Turn<'a> {
         let mut open = journal.open();
         if let Ok(outer) = POLLED.try_with(|outer| *outer) {
             open.set_phase(outer, Phase::Halted);
-            let (inner, outer) = (quoted(&name), quoted(&open.name(outer)));
+            let running = open.name(outer);
+            let (inner, outer) = (quoted(&name), quoted(&running));
             let why = format!("the step {inner} began inside the step {outer}; await it before or after that one");
-            journal.halt(TaskError::mistake(why));
+            journal.halt(interrupted(&running, why));
         }
         if let Some(mistake) = journal.lost_race.get() {
             journal.halt(mistake.clone());
@@ -260,7 +261,9 @@ impl<'a> Turn<'a> {
                 "the step {name} was dropped when another one had ended, and the next attempt may see another order; \
                  use `first` for a race, and `join!` to go on after an error"
             );
-            journal.lost_race.get_or_init(|| TaskError::mistake(why));
+            let may_have_run = self.kind == StepKind::Run && phase == Phase::Active;
+            let mistake = if may_have_run { interrupted(&self.name, why) } else { TaskError::mistake(why) };
+            journal.lost_race.get_or_init(|| mistake);
         } else if phase == Phase::Active {
             let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
             journal.halt(TaskError::retry(why));
@@ -279,6 +282,11 @@ impl Drop for Turn<'_> {
         }
         self.cx.journal().open().remove(self.ticket);
     }
+}
+
+/// Returns a mistake that has cut off the code of a step. A plain pause would run that code again each minute.
+fn interrupted(step: &str, why: String) -> TaskError {
+    TaskError::fatal(why).caused_by(Fault::Outcome).at(step)
 }
 
 /// Warns that a suspension drops what the handler awaits beside its steps.
