@@ -9,6 +9,7 @@ import sys
 import tempfile
 import threading
 import unittest
+from contextlib import suppress
 from contextvars import Context
 from pathlib import Path
 from typing import Any
@@ -140,6 +141,58 @@ class WithoutCluster(unittest.TestCase):
 
         with testing.children({"screen": str}):
             assert asyncio.run(both()) == [[1, "2", None]] * 2
+
+    def test_a_loop_that_catches_its_waits_is_stopped(self) -> None:
+        @tenure.task
+        def catch_all() -> Any:
+            while True:
+                with suppress(BaseException):
+                    return tenure.current().signal("go")
+
+        @tenure.task
+        async def catch_all_async() -> Any:
+            while True:
+                try:
+                    return await tenure.current().signal_async("go")
+                except BaseException:
+                    await asyncio.sleep(0)
+
+        trace = sys.gettrace()
+        with testing.signals(go=1):
+            for call in (catch_all.with_args(), catch_all_async.with_args()):
+                assert testing.run(call) == asyncio.run(testing.run_async(call)) == 1
+        assert sys.gettrace() is trace
+
+    def test_a_semaphore_is_foreign_work_only_if_no_branch_holds_it(self) -> None:
+        @tenure.task
+        async def few_at_once(room: int) -> None:
+            run, semaphore = tenure.current(), asyncio.Semaphore(room)
+
+            async def branch(name: str) -> None:
+                async with semaphore:
+                    await run.sleep_async(name, 60)
+
+            await asyncio.gather(run.sleep_async("free", 60), *map(branch, "abcdefghijklmnop"))
+
+        with mock.patch("tenure.steps._watcher.warn_of_foreign_work") as warn:
+            testing.run(few_at_once.with_args(2))
+            warn.assert_not_called()
+            self.assertRaises(tenure.Fatal, testing.run, few_at_once.with_args(0), attempts=1)
+            warn.assert_called_once()
+
+    def test_a_queue_has_its_limits(self) -> None:
+        for values in ([1] * 1000, ["x" * 300_000], ["x" * 250_000] * 17):
+            refusal = self.assertRaisesRegex(tenure.TenureError, "at most")
+            with testing.sent("first"), refusal, testing.sent("a", *values):
+                pass
+
+    def test_a_remedy_names_its_task(self) -> None:
+        @tenure.task
+        def typed_wait() -> Any:
+            return tenure.current().signal("go", type=int)
+
+        with testing.signals(go=[]):
+            self.assertRaisesRegex(tenure.Fatal, "task signal t0 go", testing.run, typed_wait.with_args())
 
     def test_children_and_undo_tasks_are_retried(self) -> None:
         confirm, unbook = mock.Mock(side_effect=OSError), mock.Mock(side_effect=[*[OSError] * 9, None])

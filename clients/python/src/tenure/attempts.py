@@ -320,7 +320,7 @@ class Attempt(StepMethods):
         if self._steps is not None:
             return self._steps
         self._require_task("this step is not stored")
-        from .steps._local import SingleStep  # That module needs most of the package.
+        from .steps._local.task import SingleStep  # That module needs most of the package.
 
         return SingleStep(self)
 

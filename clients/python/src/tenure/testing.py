@@ -38,11 +38,11 @@ from ._processes.lifeline import Tied
 from ._worker.modules import functions_of
 from .client import Client
 from .errors import TenureError
-from .steps import _local_inbox
-from .steps._local import FAKES
-from .steps._local_attempts import ResumingTask
-from .steps._local_inbox import Signal
-from .steps._local_loop import LocalLoop
+from .steps._local import inbox
+from .steps._local.attempts import ResumingTask
+from .steps._local.inbox import Signal
+from .steps._local.loop import LocalLoop
+from .steps._local.task import FAKES
 from .tasks import Call, TaskFunction, as_task
 from .worker import Worker
 
@@ -126,7 +126,7 @@ async def run_async(call: Call[T], *, attempts: int = 100_000) -> T:
 def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterator[None]:
     """Give these signals to each workflow that runs without a cluster during the block. Its other signals time out."""
     given = {**(values or {}), **named}
-    with mock.patch.dict(_local_inbox.PLAIN, {name: Signal(name, dumps(value)) for name, value in given.items()}):
+    with mock.patch.dict(inbox.PLAIN, {name: Signal(name, dumps(value)) for name, value in given.items()}):
         yield
 
 
@@ -134,10 +134,11 @@ def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterato
 def sent(name: str, /, *values: Any) -> Iterator[None]:
     """Queue these signals for each such workflow, as :meth:`tenure.Task.send` does, after those of outer blocks.
 
-    Without values, there is one signal with ``None``.
+    Without values, there is one signal with ``None``. The limits of a queue apply.
     """
-    added = [Signal(name, dumps(value)) for value in values or [None]]
-    with mock.patch.object(_local_inbox, "QUEUED", _local_inbox.QUEUED + added):
+    queue = inbox.QUEUED + [Signal(name, dumps(value)) for value in values or [None]]
+    inbox.check_queue(queue)
+    with mock.patch.object(inbox, "QUEUED", queue):
         yield
 
 

@@ -12,7 +12,7 @@ import tenure
 
 
 @tenure.task(retries=0)
-def stubborn() -> Any:
+def catch_waits() -> Any:
     run = tenure.current()
     run.progress(None, "waits for a person")
     while True:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import socket
 import subprocess
+import threading
 import unittest
+from unittest import mock
 
 from real_cluster import RealCluster
 
 from tenure._clock import now
 from tenure._worker.messages import Channel, Lease, Start
+from tenure._worker.registration import Registration
 from tenure._worker.runner import Runner
 from workers import boundaries
 
@@ -20,7 +23,7 @@ class Boundaries(RealCluster):
 
     def test_a_function_that_goes_on_after_its_wait_is_stopped(self) -> None:
         self.start()
-        task = self.client.submit(boundaries.stubborn)
+        task = self.client.submit(boundaries.catch_waits)
         self.until(lambda: task.status().get("waits_for"))
         progress = task.status().get("progress")
         task.signal("go", 1)
@@ -54,6 +57,20 @@ class Boundaries(RealCluster):
 
 
 class Leases(unittest.TestCase):
+    def test_functions_learn_of_a_stop_during_a_poll(self) -> None:
+        is_stopping, is_told = threading.Event(), threading.Event()
+        pool = mock.MagicMock(renew=lambda lease: lease.is_draining and is_told.set())
+
+        def poll() -> None:
+            is_stopping.set()
+            assert is_told.wait(60)
+
+        link = mock.Mock(return_value=mock.Mock(ttl=60, registered_at=now()))
+        with mock.patch.multiple("tenure._worker.registration", Link=link, Reports=mock.Mock(), Waits=mock.Mock()):
+            registration = Registration(mock.Mock(), {}, pool, mock.Mock())
+            with mock.patch.multiple(registration, _poll=poll, _keep=mock.Mock()):
+                registration.serve(is_stopping)
+
     def test_only_a_survivor_may_begin_a_step_after_the_lease(self) -> None:
         ours, theirs = socket.socketpair()
         with ours, theirs:

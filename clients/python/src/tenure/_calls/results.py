@@ -30,6 +30,11 @@ def effects_of(attempt: Attempt) -> list[Any]:
         raise _refusal(attempt, f"the effects cannot be sent: {error}") from error
 
 
+def way_out(task: str) -> str:
+    """Return the end of the text of a pause at a mistake."""
+    return f"correct that and run `tenure task resume {task}`, or add `--restart` or `--result VALUE`"
+
+
 def _refusal(attempt: Attempt, why: str) -> Fatal:
     """Return an error that pauses a task with steps, and fails any other one."""
     return Mistake(why) if attempt._has_steps else Fatal(why)
@@ -37,6 +42,3 @@ def _refusal(attempt: Attempt, why: str) -> Fatal:
 
 #: Maximum size of a result in bytes. A larger one must be stored elsewhere.
 OUTPUT_MAX = 1024 * 1024
-
-#: The end of the text of a pause at a result or a restart that was refused.
-WAY_OUT = "correct the code, or use `tenure task resume` with `--result` or `--restart`"

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from .._calls.hooks import around, around_async
-from .._calls.results import WAY_OUT, effects_of, output_of
+from .._calls.results import effects_of, output_of, way_out
 from .._calls.retries import MESSAGE_MAX, message_of, verdict
 from .._clock import now
 from .._fork import ending_children
@@ -171,7 +171,7 @@ class Job:
         try:
             restart = ending.restart and {**ending.restart, "effects": effects_of(self.attempt)}
         except Fatal as error:
-            return self._suspension(Suspended("", f"{error}; {WAY_OUT}"))
+            return self._suspension(Suspended("", f"{error}; {way_out(self.start.task)}"))
         pause = None if ending.pause is None else sendable(masked(ending.pause)[:MESSAGE_MAX])
         details = {
             "also": ending.also,

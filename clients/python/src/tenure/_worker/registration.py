@@ -52,6 +52,7 @@ class Registration:
         self._busy_until = 0.0
         pool.has_prefetched = False
         self._is_draining = False
+        self._announcing = threading.Lock()
         #: The number of moves at the time when a node has last confirmed the drain.
         self._drained_at: int | None = None
         self._is_lost = threading.Event()
@@ -65,6 +66,7 @@ class Registration:
         threading.Thread(target=self._keep, name="tenure-heartbeat", daemon=True).start()
         waits = Waits(self.link, self._running, self._is_lost)
         threading.Thread(target=waits.watch, name="tenure-waits", daemon=True).start()
+        threading.Thread(target=self._await_stop, args=(is_stopping,), name="tenure-drain", daemon=True).start()
         try:
             while not is_stopping.is_set() and not self._is_lost.is_set() and self._poll():
                 pass
@@ -217,11 +219,23 @@ class Registration:
                 self._held.pop(run.start.fence, None)
             self._changed.notify_all()
 
+    def _await_stop(self, is_stopping: threading.Event) -> None:
+        """Begin the drain at once. Many steps could begin before the present poll returns."""
+        while not self._is_lost.is_set():
+            if is_stopping.wait(self._ttl) and not self._is_lost.is_set():
+                self._begin_drain()
+                return
+
+    def _begin_drain(self) -> None:
+        """Tell the node before the functions, so that a task which they hand over does not come back."""
+        with self._announcing:
+            self._is_draining = True
+            self._drain()
+            self._pass_lease_on()
+
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
-        self._is_draining = True
-        self._drain()
-        self._pass_lease_on()
+        self._begin_drain()
         parents, may_poll = Parents(self._notes.event, self.link.is_pending), True
         while self._held and not self._is_lost.is_set():
             with self._changed:

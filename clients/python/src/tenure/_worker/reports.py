@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from .._calls.results import WAY_OUT
+from .._calls.results import way_out
 from .._clock import now
 from .._compat import is_unknown_field
 from .._forms.fields import encoded
@@ -267,7 +267,7 @@ def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureEr
         return {**plain, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
     if "restart" in report or (verb == "complete" and run.has_steps):
         why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
-        return {**plain, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {WAY_OUT}"}
+        return {**plain, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
     return plain if verb == "suspend" and plain != report and is_unknown_field(error) else None
 
 

@@ -18,7 +18,7 @@ from .._forms.text import printable
 from .._http import Transport
 from ..client import Client
 from ..errors import TenureError
-from ..steps._local import LocalTask
+from ..steps._local.task import LocalTask
 from ..submitted import Task
 from ..tasks import Call
 from ._commit import on_commit

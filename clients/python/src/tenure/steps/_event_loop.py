@@ -6,8 +6,10 @@ A loop that lacks one of these attributes costs a warning or a second of delay, 
 from __future__ import annotations
 
 import asyncio
+import gc
 import inspect
 from collections.abc import Collection, Iterator
+from types import FrameType, MethodType
 from typing import Any
 
 from ..attempts import CURRENT, STEP, Attempt
@@ -19,7 +21,13 @@ def has_foreign_work(attempt: Attempt, parked: Collection[object]) -> bool:
         context = getattr(timer, "_context", {})
         if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
             return True
-    return any(_is_busy(task) for task in (attempt._root, *attempt._tasks()) if task and task not in parked)
+    tasks = {task for task in (attempt._root, *attempt._tasks()) if task}
+    if not (busy := {task for task in tasks if task not in parked and _is_busy(task)}):
+        return False
+    # A branch may queue behind a sibling that waits. A lock that only other attempts hold is foreign.
+    locks = {lock for task in tasks - busy for lock in _locks_of(task)}
+    queued = {waiter for lock in locks for waiter in getattr(lock, "_waiters", None) or ()}
+    return any(getattr(task, "_fut_waiter", None) not in queued for task in busy)
 
 
 def is_racing(task: object) -> bool:
@@ -47,13 +55,24 @@ def _is_join(future: Any) -> bool:
 
 
 def _is_in_join(task: asyncio.Task[Any]) -> bool:
-    return any(module == "asyncio.taskgroups" or (module, name) in _JOINS for module, name in _calls(task))
+    calls = ((frame.f_globals.get("__name__"), frame.f_code.co_name) for _, frame in _calls(task))
+    return any(module == "asyncio.taskgroups" or (module, name) in _JOINS for module, name in calls)
 
 
-def _calls(task: asyncio.Task[Any]) -> Iterator[tuple[str, str]]:
+def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
+    """Yield the locks and semaphores on the stack of a task. ``async with`` keeps their ``__aexit__`` there."""
+    for call in _calls(task):
+        for value in gc.get_referents(*call):
+            # `isinstance` would evaluate a lazy object of the application.
+            owner = value.__self__ if type(value) is MethodType else value
+            if issubclass(type(owner), (asyncio.Lock, asyncio.Semaphore)):
+                yield owner
+
+
+def _calls(task: asyncio.Task[Any]) -> Iterator[tuple[object, FrameType]]:
     coroutine: Any = task.get_coro()
     while frame := getattr(coroutine, "cr_frame", None):
-        yield frame.f_globals.get("__name__"), frame.f_code.co_name
+        yield coroutine, frame
         coroutine = coroutine.cr_await
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import logging
+import re
 import traceback
 from contextvars import Context
 
+from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
 from .._tokens import masked
 from ..attempts import Attempt, Fatal, Mistake, Stopped
@@ -27,10 +29,17 @@ def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Su
     if step:
         remedy = f"its code has run: `{resume} --step {step} --value VALUE` goes on, and `{resume}` runs it again"
     else:
-        remedy = f"correct that and run `{resume}`, or add `--restart` or `--result VALUE`"
+        remedy = way_out(attempt.task)
     pause = Suspended(step, f"{message_of(error)}; {remedy}", needs_resume=bool(step))
     pause.__cause__ = error
     return pause
+
+
+def name_task(attempt: Attempt, ending: BaseException) -> None:
+    """Put the id of the task into the commands that a pause advises. The readers of records do not know it."""
+    if isinstance(ending, Suspended) and ending.pause:
+        pause = re.sub(r"(`tenure task \w+) TASK ", rf"\1 {attempt.task} ", ending.pause)
+        ending.args, ending.pause = (str(ending).replace(ending.pause, pause),), pause
 
 
 def warn(attempt: Attempt, text: str) -> None:

@@ -21,7 +21,7 @@ from ._children import Children
 from ._code import CodeRun, check_code
 from ._coroutines import in_thread
 from ._failures import failure_of
-from ._mistakes import pause_for
+from ._mistakes import name_task, pause_for
 from ._operations import Operation, Operations
 from ._records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
 from ._tries import Tries
@@ -240,6 +240,7 @@ class Workflow:
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
         if self._attempt._ending is None:
+            name_task(self._attempt, error)
             self._attempt._end_with(pause_for(self._attempt, error, is_of_step=True) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
             self.operations.refuse_after_ending()

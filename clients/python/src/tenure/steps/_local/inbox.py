@@ -6,6 +6,9 @@ import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from ...errors import TenureError
+from .._records import VALUE_MAX, VALUES_MAX
+
 
 @dataclass(eq=False)
 class Signal:
@@ -35,6 +38,21 @@ class Inbox:
     def restart(self) -> None:
         self._taken.difference_update(PLAIN.values())
 
+
+def check_queue(signals: Sequence[Signal]) -> None:
+    """Refuse signals that the queue of a task could not hold together."""
+    sizes = [len(signal.value.encode()) for signal in signals]
+    for count, most, things in (
+        (len(sizes), QUEUED_MAX, "queued signals"),
+        (max(sizes), VALUE_MAX, "bytes in a signal"),
+        (sum(sizes), VALUES_MAX, "bytes in all queued signals"),
+    ):
+        if count > most:
+            raise TenureError(f"a task can have at most {most} {things}, not {count}", code="too-large")
+
+
+#: The number of signals in the queue of a task.
+QUEUED_MAX = 1000
 
 QUEUED: list[Signal] = []
 PLAIN: dict[str, Signal] = {}

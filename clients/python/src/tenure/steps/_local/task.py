@@ -13,15 +13,15 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from .._calls.retries import message_of
-from .._forms.values import dumps
-from ..attempts import CURRENT, Attempt, Fatal, Settling
-from ..batch.hooks import Failure
-from ..tasks import Call, as_task
-from ._local_loop import Finish, finish_alone
-from ._local_store import Described, EagerStore
-from ._workflow import Workflow
-from .errors import Suspended
+from ..._calls.retries import message_of
+from ..._forms.values import dumps
+from ...attempts import CURRENT, Attempt, Fatal, Settling
+from ...batch.hooks import Failure
+from ...tasks import Call, as_task
+from .._workflow import Workflow
+from ..errors import Suspended
+from .loop import Finish, finish_alone
+from .store import Described, EagerStore
 
 
 class Stuck(Fatal):

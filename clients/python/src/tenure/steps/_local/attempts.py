@@ -6,16 +6,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from .._calls.results import effects_of, output_of
-from .._calls.retries import message_of, verdict
-from .._forms.fields import value_of
-from ..attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
-from ..tasks import Call
-from ._local import LocalTask, Stuck
-from ._local_loop import waiting_tasks
-from ._local_store import EFFECTS_MAX, LocalStore, check_limit
-from ._workflow import Workflow
-from .errors import Suspended
+from ..._calls.results import effects_of, output_of
+from ..._calls.retries import message_of, verdict
+from ..._forms.fields import value_of
+from ...attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
+from ...tasks import Call
+from ..errors import Suspended
+from .loop import waiting_tasks
+from .stop import StoppingWorkflow, keeping_trace
+from .store import EFFECTS_MAX, LocalStore, check_limit
+from .task import LocalTask, Stuck
 
 
 @dataclass
@@ -38,7 +38,7 @@ class ResumingTask(LocalTask):
         for number in range(1, self.attempts + 1):
             attempt, self._undos = self._next_attempt(number), self._store.round.undos
             try:
-                with Settling(attempt):
+                with keeping_trace(), Settling(attempt):
                     output = output_of(attempt, self._enter(attempt))
                     _check_effects(attempt)
             except Suspended as suspension:
@@ -59,7 +59,7 @@ class ResumingTask(LocalTask):
         attempt._has_steps, attempt._is_in_workflow = has_steps, has_steps or self.is_of_step
         attempt.restarts, attempt._tasks = self._restarts, lambda: waiting_tasks(attempt)
         attempt._steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
-        attempt._open_steps = lambda it: Workflow(it, self._store, self._retry_on, has_steps=has_steps)
+        attempt._open_steps = lambda it: StoppingWorkflow(it, self._store, self._retry_on, has_steps=has_steps)
         return attempt
 
     def _save(self, data: bytes) -> None:

@@ -1,0 +1,1 @@
+"""Tasks without a cluster: tests, direct calls, and the immediate mode of Django."""

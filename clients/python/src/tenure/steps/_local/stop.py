@@ -1,0 +1,76 @@
+"""The stop of a function that catches its waits in a loop, in a test without a cluster.
+
+A worker ends the process of such a function. Here it runs in the thread of the test, and would catch any error of an
+operation. So a trace function raises the ending at the top of the loop, outside of its ``try``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from types import FrameType
+from typing import Any
+
+from ..._clock import now
+from .._workflow import Workflow
+from .task import LocalTask
+
+
+class StoppingWorkflow(Workflow):
+    """Breaks the loops of a function that keeps beginning operations after its ending."""
+
+    _refusals = 0
+
+    def _end(self, error: BaseException) -> None:
+        if (stop_at := self._attempt._stop_at) is not None:
+            self._refusals += 1
+            if self._refusals > REFUSALS_MAX or stop_at <= now():
+                self._break_loop()
+        super()._end(error)
+
+    def _break_loop(self) -> None:
+        for frame in _frames_of_function():
+            frame.f_trace = partial(self._trace, frame.f_lasti)
+        earlier = sys.gettrace()
+        if earlier is not _ignore and asyncio._get_running_loop() and (task := asyncio.current_task()):
+            task.add_done_callback(lambda _: sys.settrace(earlier))
+        sys.settrace(_ignore)
+
+    def _trace(self, position: int, frame: FrameType, event: str, _: object) -> Any:
+        if event == "line" and frame.f_lasti < position:
+            self.operations.refuse_after_ending()
+        return frame.f_trace
+
+
+@contextmanager
+def keeping_trace() -> Iterator[None]:
+    """Give the thread back to its debugger or coverage tool after a stop."""
+    earlier = sys.gettrace()
+    try:
+        yield
+    finally:
+        if sys.gettrace() in (None, _ignore):
+            sys.settrace(earlier)
+
+
+def _frames_of_function() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    while frame and frame.f_code is not LocalTask._enter.__code__:
+        package = frame.f_globals.get("__name__", "").partition(".")[0]
+        if package in ("asyncio", "concurrent"):
+            return
+        if package != "tenure":
+            yield frame
+        frame = frame.f_back
+
+
+def _ignore(*_: object) -> None:
+    """Trace no further frame. Without any trace function for the thread, those of its frames are not called."""
+
+
+#: The number of operations that a function may try after its ending.
+REFUSALS_MAX = 10
