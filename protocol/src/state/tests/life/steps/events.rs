@@ -39,7 +39,8 @@ fn a_full_queue_accepts_repetitions_and_ends_with_its_record() {
     let found = world.details(id);
     assert_eq!((found.steps, found.queued_signals as usize), (0, MAX_QUEUED_SIGNALS));
 
-    world.cancel(id);
+    let (_, fence) = world.grant_next(id);
+    world.finish(id, fence, failed("no", false));
     assert_eq!(world.client(Operation::ForgetTasks(vec![id])), Answer::Count(1));
     world.reload();
     world.pass(Duration::ZERO);
