@@ -99,7 +99,11 @@ impl fmt::Display for StepRefusal {
             Self::SignalDiffers => write!(f, "the signal was sent before, with another value"),
             Self::SignalLate => write!(f, "the wait for the signal has timed out"),
             Self::ManySteps => {
-                write!(f, "a task can have at most {MAX_TASK_STEPS} steps; let a long loop begin anew with `restart`")
+                write!(
+                    f,
+                    "a task can have at most {MAX_TASK_STEPS} steps; let a long loop begin anew with `restart` \
+                     (`tenure task resume --restart` runs every step again with new keys, and undoes nothing)"
+                )
             }
             Self::LargeValue(bytes) => write!(
                 f,
@@ -157,7 +161,7 @@ mod tests {
             (RefusalCode::STEP_KIND, Code::Conflict, "another kind"),
             (RefusalCode::SIGNAL_DIFFERS, Code::Conflict, "another value"),
             (RefusalCode::SIGNAL_LATE, Code::Conflict, "timed out"),
-            (RefusalCode::MANY_STEPS, Code::TooLarge, "`restart`"),
+            (RefusalCode::MANY_STEPS, Code::TooLarge, "again with new keys, and undoes nothing"),
             (RefusalCode::LARGE_STEP, Code::TooLarge, "256 KiB"),
             (RefusalCode::LARGE_STEPS, Code::TooLarge, "4 MiB"),
             (RefusalCode::MANY_STEP_UNDOS, Code::TooLarge, "64 undo tasks"),

@@ -129,7 +129,8 @@ class Task(Generic[R_co]):
         """End the pause of the task at once. Raises :class:`Conflict` if it does not pause.
 
         A ``step`` gets a ``value``, or runs again with ``rerun``. ``input`` replaces the arguments: give the only one,
-        or ``function.with_args(…)``. ``restart`` discards the steps. A ``result`` ends the task, and undoes nothing.
+        or ``function.with_args(…)``. A ``result`` ends the task, and undoes nothing. ``restart`` is for a task at the
+        limit of steps: it runs every step again with new keys, and undoes nothing.
         """
         body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
         if value is not _ABSENT:

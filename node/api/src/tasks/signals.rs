@@ -92,7 +92,7 @@ pub struct ResumeTask {
     /// The new input of the task. Without `restart`, the steps stay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
-    /// True to begin anew without the steps. None of them is undone.
+    /// True to run every step again with new keys, and undo nothing. It is for a task at the limit of steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
     /// The result with which the task ends. No step is undone.

@@ -32,7 +32,7 @@ pub struct Args {
     /// Replace the input of the task
     #[arg(long, value_name = "VALUE")]
     input: Option<OsString>,
-    /// Begin anew: the steps are removed, and none is undone
+    /// For a task at the limit of steps: run every step again with new keys, and undo nothing
     #[arg(long)]
     restart: bool,
     /// End the task with this result; no step is undone
