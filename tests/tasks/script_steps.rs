@@ -273,6 +273,11 @@ fn a_task_begins_anew_with_its_queue_and_is_resumed_after_a_mistake(cluster: &Te
     let taken = worker.step("wait", next);
     assert_eq!((&taken["output"], &taken["is_draining"]), (&json!(r#""cups""#), &json!(true)));
 
+    worker.step("wait", json!({ "name": "answer", "for": "signal", "of": ["approve"] }));
+    assert!(run("task skip cart-7 answer").status.success());
+    let late = err(&run("task signal cart-7 approve true"));
+    assert!(late.contains("the wait `answer` for it has ended") && !late.contains("not reached"), "{late}");
+
     worker.suspend(json!({ "name": "", "pause": "no price", "needs_resume": true }));
     for flags in ["--step a", "--rerun", "--step a --rerun --value 1", "--restart --result 1"] {
         assert_eq!(run(&format!("task resume cart-7 {flags}")).status.code(), Some(2), "{flags}");

@@ -6,12 +6,13 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::{signals, steps};
-use api::types::{ChangedStep, Document, Encoded, NewSignal, QueueSignal, SkipStep, StepKind, StepState};
+use api::types::{ChangedStep, Document, Encoded, NewSignal, QueueSignal, SkipStep, Step, StepKind, StepState};
 use protocol::state::bounds::MAX_STEP_VALUE;
 use serde::Serialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::timeline::read_without_values;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::shell::value::{Short, Source, shown};
@@ -90,9 +91,27 @@ pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagn
         let mut signal = NewSignal::default();
         (signal.value, signal.value_encoding) = (text, encoding);
         let changed = cluster.call(signals::SIGNAL.document(), (&id, name), &signal).await?;
-        confirm_step(&id, &changed, &format!("has the signal `{name}`"), &frame.output);
+        let fact = format!("has the signal `{name}`");
+        if let Some(wait) = missed_wait(&cluster, &id, &changed.step).await {
+            confirm(&id, &changed, &fact, &frame.output);
+            frame.output.warning(&format!("the wait `{wait}` for it has ended; only a later wait can take the signal"));
+        } else {
+            confirm_step(&id, &changed, &fact, &frame.output);
+        }
     }
     Ok(())
+}
+
+/// Returns the last wait that has ended without this signal. The signal is stored, so a failed read is no error.
+async fn missed_wait(cluster: &Cluster, task: &str, signal: &Step) -> Option<String> {
+    let is_taken = |step: &Step| step.is_reached || step.taken_by.is_some();
+    if is_taken(signal) {
+        return None;
+    }
+    let steps = read_without_values(cluster, task).await.ok()?;
+    let wait = steps.iter().rfind(|step| step.of.contains(&signal.name))?;
+    let was_taken_since = steps.iter().any(|step| step.name == signal.name && is_taken(step));
+    (wait.state != StepState::Pending && !was_taken_since).then(|| wait.name.clone())
 }
 
 pub(crate) async fn skip(args: &SkipArgs, frame: &Frame) -> Result<(), Diagnostic> {

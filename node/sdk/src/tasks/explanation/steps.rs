@@ -123,6 +123,10 @@ impl Facts {
         if !known.also_awaited.is_empty() {
             text.push_str(&format!("; it also waits for {}", listed(&known.also_awaited)));
         }
+        if known.queued_signals > 0 {
+            let signals = counted(known.queued_signals, "queued signal");
+            text.push_str(&format!("; it has {signals} that no open wait takes, so a name may be misspelled"));
+        }
         let deadline = known.plan.as_ref().and_then(|plan| plan.deadline);
         if let Some(deadline) = deadline.filter(|deadline| step.until.is_none_or(|until| *deadline < until)) {
             text.push_str(&format!("; the task fails at its deadline, in {}", self.time_until(deadline)));

@@ -447,6 +447,13 @@ fn the_command_for_a_signal_has_only_a_harmless_name() {
 }
 
 #[test]
+fn a_sleeper_counts_the_signals_that_no_wait_takes() {
+    let mut facts = sleeper(timed("approval", StepKind::Signal));
+    facts.details.as_mut().unwrap().queued_signals = 2;
+    assert!(facts.reasons()[0].text.contains("it has 2 queued signals that no open wait takes"));
+}
+
+#[test]
 fn a_parent_names_a_child_that_has_not_ended() {
     let mut facts = sleeper(packing());
     check(&facts, &[("after", format!("it waits for {PACKING}").as_str())]);
