@@ -17,6 +17,7 @@ fn steps_run_side_by_side() {
                 .task::<relay>()
                 .task::<uneven>()
                 .task::<hasty>()
+                .task::<spoiled>()
                 .task::<neglect>()
                 .task::<both>()
                 .task::<impatient>()
@@ -27,6 +28,7 @@ fn steps_run_side_by_side() {
             a_wait_ends_while_code_runs(client).await;
             a_sibling_is_stored_before_a_failure(client).await;
             dropped_code_is_undone_and_does_not_repeat(client).await;
+            unstored_code_does_not_repeat_after_a_pause_or_a_panic(client).await;
             a_step_that_is_not_polled_holds_no_attempt(client).await;
             a_replay_repeats_all_steps_that_failed_together(client).await;
             a_timeout_around_a_wait_takes_no_branch(client).await;
@@ -137,6 +139,31 @@ async fn dropped_code_is_undone_and_does_not_repeat(client: &Client) {
     assert_eq!(until_paused(client, task.id()).await.step, "slow");
     assert!(details(client, task.id()).await.needs_resume);
     assert_eq!(notes("hasty catch"), ["slow"]);
+}
+
+/// Pauses or panics beside the code of a step, whose value is too large.
+#[task]
+async fn spoiled(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    cx.step("first", |_| async { Ok(()) }).await?;
+    let slow = cx.step("slow", |_| async {
+        note(&case, "slow");
+        until_noted(&case, "fast").await?;
+        Ok("x".repeat(300 * 1024))
+    });
+    let fast = async {
+        until_noted(&case, "slow").await?;
+        assert_ne!(case, "spoiled panic", "the handler panics on purpose");
+        cx.step("fast", |_| fail_once(&case, "fast", TaskError::pause("no"))).await
+    };
+    tokio::try_join!(slow.into_future(), fast).map(drop)
+}
+
+async fn unstored_code_does_not_repeat_after_a_pause_or_a_panic(client: &Client) {
+    for case in ["spoiled pause", "spoiled panic"] {
+        let task = client.submit::<spoiled>(case.into()).await.unwrap();
+        assert_eq!(until_paused(client, task.id()).await.step, "slow", "{case}");
+        assert!(details(client, task.id()).await.needs_resume, "{case}");
+    }
 }
 
 #[task]

@@ -6,6 +6,7 @@
 //! # Invariants
 //!
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
+//!   Only a halt for code that has run without a stored outcome replaces it, so that this code does not repeat.
 //! * The future of the handler is dropped before the halt is reported (W4).
 //! * Only the handler's own future runs steps. So each halt is seen at the end of the same poll.
 
@@ -18,12 +19,16 @@ use tokio::sync::OnceCell;
 
 use crate::handler::effects::Effects;
 use crate::handler::open_steps::{OpenSteps, Ticket};
-use crate::handler::task_error::TaskError;
+use crate::handler::task_error::{Fault, TaskError};
 
 /// The steps of one attempt. It is created at the first one.
 #[derive(Default)]
 pub(crate) struct Journal {
     halt: OnceLock<TaskError>,
+    /// The first halt with [`Fault::Outcome`].
+    hold: OnceLock<TaskError>,
+    /// The first step that was dropped between the beginning of its code and its end.
+    pub(crate) cut_off: OnceLock<String>,
     /// The mistake of a handler that has dropped a step in favour of another. It does not count if the handler fails.
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
@@ -108,13 +113,14 @@ impl fmt::Debug for StepCx {
 }
 
 impl Journal {
-    /// Ends the attempt with this error, unless it has a halt already.
+    /// Ends the attempt with this error, unless it has a halt of the same or a higher rank.
     pub(crate) fn halt(&self, error: TaskError) {
-        self.halt.get_or_init(|| error);
+        let place = if error.fault() == Fault::Outcome { &self.hold } else { &self.halt };
+        place.get_or_init(|| error);
     }
 
     pub(crate) fn halted_by(&self) -> Option<&TaskError> {
-        self.halt.get()
+        self.hold.get().or(self.halt.get())
     }
 
     pub(crate) fn open(&self) -> MutexGuard<'_, OpenSteps> {
@@ -227,6 +233,6 @@ impl Drop for Journal {
 
 impl fmt::Debug for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Journal").field("halt", &self.halt.get()).finish_non_exhaustive()
+        f.debug_struct("Journal").field("halt", &self.halted_by()).finish_non_exhaustive()
     }
 }

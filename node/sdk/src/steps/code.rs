@@ -216,6 +216,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             announce(cx, &turn.name).await;
         }
         await_lease(turn).await;
+        turn.began_code.get_or_init(|| ());
         let (step, began) = (cx.journal().add_context(cx.once_key_of(&turn.name)), Instant::now());
         let running = guarded(async move { code(step).await }.boxed(), tries.and_then(|tries| tries.timeout));
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);

@@ -33,7 +33,7 @@ pub async fn run_handler(
             None => return Ok(output),
         },
         Ok(Err(error)) => error,
-        Err(panic) => TaskError::panicked(panic).caused_by(Fault::Bug),
+        Err(panic) => after_panic(cx, TaskError::panicked(panic)),
     };
     // All attempts have this future, and few come here.
     Err(if cx.is_cancelled() { error } else { Box::pin(settle(cx, error, is_relayed)).await })
@@ -42,6 +42,16 @@ pub async fn run_handler(
 /// Returns true if a broken rule pauses the task, as far as the attempt knows its steps.
 pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
     has_known_steps(cx) || cx.is_child() || cx.undoes_step()
+}
+
+/// Returns the error for a panic outside of steps. Code that has run without a stored outcome must not repeat each minute.
+fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
+    let journal = cx.begun_journal();
+    match (journal.and_then(Journal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
+        (Some(halt), _) if halt.fault() == Fault::Outcome => halt.clone(),
+        (_, Some(step)) => panic.caused_by(Fault::Outcome).at(step),
+        _ => panic.caused_by(Fault::Bug),
+    }
 }
 
 /// Tells the cluster what it must know before the report, and returns the error to report.

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(super) struct Turn<'a> {
     pub(super) name: String,
     kind: StepKind,
     ticket: Ticket,
+    /// Set when the code of the step begins.
+    pub(super) began_code: OnceLock<()>,
 }
 
 tokio::task_local! {
@@ -62,7 +65,7 @@ impl<'a> Turn<'a> {
             journal.halt(mistake.clone());
         }
         let ticket = open.enter(&name);
-        Ok(Self { cx, name, kind, ticket })
+        Ok(Self { cx, name, kind, ticket, began_code: OnceLock::new() })
     }
 
     /// Does the work of the step, and closes it. After a halt, work that has begun is finished, but does not return.
@@ -277,6 +280,9 @@ impl<'a> Turn<'a> {
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let Some(phase) = self.phase() else { return };
+        if phase == Phase::Active && self.began_code.get().is_some() {
+            self.cx.journal().cut_off.get_or_init(|| self.name.clone());
+        }
         if self.cx.journal().halted_by().is_none() && !std::thread::panicking() {
             self.abandon(phase);
         }
