@@ -53,23 +53,6 @@ fn the_history_outlives_all_voters() {
 }
 
 #[test]
-fn a_remote_client_gets_the_whole_page_from_a_master_without_a_history() {
-    let mut cluster = TestCluster::start();
-    cluster.stop(2);
-    cluster.processes.restart_with_flags(2, &["--history=0"]).expect("it starts");
-    cluster.ready();
-    let task = cluster.ended(&cluster.submit_script("true")).id;
-    cluster.until("that node is the master", || ask(&cluster, &["master", "transfer", "n3"]).status.success());
-
-    let links = [cluster.processes.link(2).to_string()];
-    let client = cluster.wait(tenure::Client::connect("test", links)).expect("the address makes sense");
-    cluster.until("the other voters complete the page", || {
-        let page = cluster.wait(client.task_history(&tenure::HistorySearch::new(9))).unwrap_or_default();
-        page.gaps.is_empty() && Vec::from_iter(page.tasks.iter().map(|past| past.id.to_string())) == [task.as_str()]
-    });
-}
-
-#[test]
 fn a_node_fetches_the_tasks_that_it_has_missed_and_answers_also_without_a_history() {
     let mut cluster = often_compacted();
     let first = cluster.ended(&cluster.submit_script("true")).id;

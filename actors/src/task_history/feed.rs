@@ -90,8 +90,18 @@ impl HistoryFeed {
         }
     }
 
-    pub(super) fn completion(&self) -> &OnceLock<Completion> {
-        &self.0.completion
+    pub(super) fn complete_with(&self, completion: Completion) {
+        drop(self.0.completion.set(completion));
+    }
+
+    /// Passes a page through the completion, if it has gaps and is for another process.
+    pub(super) async fn complete(&self, asker: NodeId, search: HistorySearch, page: &mut HistoryPage) {
+        if let Some(complete) = self.0.completion.get()
+            && asker != page.node
+            && !page.gaps.is_empty()
+        {
+            *page = complete(asker, search, std::mem::take(page)).await;
+        }
     }
 
     pub(super) fn position(&self) -> Position {

@@ -82,7 +82,7 @@ impl HistoryHandle {
         F: Future<Output = HistoryPage> + Send + 'static,
     {
         let completion: Completion = Box::new(move |asker, search, page| Box::pin(complete(asker, search, page)));
-        drop(self.feed.completion().set(completion));
+        self.feed.complete_with(completion);
     }
 
     /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.

@@ -10,7 +10,7 @@ use protocol::forms::Forms;
 use protocol::replica::TaskNews;
 use protocol::state::TaskStage;
 use protocol::task_history::{Ending, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
-use protocol::{ClusterId, ClusterTime, TaskId, UnixTime};
+use protocol::{ClusterId, ClusterTime, NodeId, TaskId, UnixTime};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
@@ -424,4 +424,19 @@ fn a_full_queue_leaves_one_gap() {
     let news = feed.take().news.concat();
     assert_eq!(news.len(), 9);
     assert!(news[8] == TaskNews::Skipped(mark(20), GapCause::Overload));
+}
+
+#[tokio::test]
+async fn only_a_page_with_gaps_for_another_process_is_completed() {
+    let feed = HistoryFeed::default();
+    feed.complete_with(Box::new(|_, _, mut page: HistoryPage| {
+        page.tasks.push(task(1));
+        Box::pin(std::future::ready(page))
+    }));
+    let with_gap = || HistoryPage::missing(GapCause::Disk);
+    for (asker, mut page, added) in [(2, with_gap(), 1), (1, with_gap(), 0), (2, HistoryPage::default(), 0)] {
+        page.node = NodeId(1);
+        feed.complete(NodeId(asker), HistorySearch::new(9), &mut page).await;
+        assert_eq!(page.tasks.len(), added);
+    }
 }

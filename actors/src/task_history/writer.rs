@@ -97,11 +97,8 @@ impl Writer {
         let ((to, mut response), outbound) = (question.answer(page), self.outbound.clone());
         let (feed, asker, search) = (self.feed.clone(), response.origin.node, question.search.clone());
         self.runtime.spawn(async move {
-            if let (Some(complete), Ok(Answer::TaskHistory(page))) = (feed.completion().get(), &mut response.result)
-                && asker != page.node
-                && !page.gaps.is_empty()
-            {
-                **page = complete(asker, search, std::mem::take(&mut **page)).await;
+            if let Ok(Answer::TaskHistory(page)) = &mut response.result {
+                feed.complete(asker, search, page).await;
             }
             outbound.send(to, response.into());
         });
