@@ -41,7 +41,7 @@ class Fatal(TenureError):
 class Mistake(Fatal):
     """The program has met a limit or broken a rule. That pauses a task whose failure would undo steps."""
 
-    #: The step whose code has run, and whose outcome was refused.
+    #: The step whose code has begun, and whose outcome cannot be stored.
     unstored = ""
 
 
@@ -394,10 +394,13 @@ class Settling:
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
         ending = self._attempt._ending
-        if isinstance(cause := error if ending is None else ending, Exception):
+        is_own = ending is None
+        if self._attempt._steps and self._attempt._steps.operations.yields_to(error):
+            ending, is_own = error, True
+        if isinstance(cause := error if is_own else ending, Exception):
             from .steps._mistakes import pause_for  # That module needs this one.
 
-            ending = self._attempt._ending = pause_for(self._attempt, cause, is_of_step=cause is ending) or ending
+            ending = self._attempt._ending = pause_for(self._attempt, cause, is_of_step=not is_own) or ending
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None
         if ending is error:

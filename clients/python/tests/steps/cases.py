@@ -211,6 +211,21 @@ class InThreads(Base):
         for way in ("inside", "stored"):
             self.fails(self.client.submit(events.slip, way), "NameError")
 
+    def test_a_typo_pauses_only_if_it_cannot_depend_on_data(self) -> None:
+        for way, text in {"method": "slepe", "keyword": "timout", "module": "slepe"}.items():
+            self.check_pause(self.client.submit(events.slip, way), "", text)
+        self.fails(self.client.submit(events.slip, "attribute"), "AttributeError")
+        self.fails(self.client.submit(events.slip, "type"), "TypeError")
+
+    def test_a_typo_pauses_a_child_without_steps(self) -> None:
+        parent = self.client.submit(events.slip, "child")
+        self.check_pause(self.client.task(self.until(lambda: SEEN[parent.id])[0]), "", "NameError")
+
+    def test_the_error_of_a_branch_outranks_the_cancellation_of_its_sibling(self) -> None:
+        for is_parked in (False, True):
+            self.check_pause(self.client.submit(events.fail_in_branch, True, is_parked), "", "NameError")
+            self.fails(self.client.submit(events.fail_in_branch, False, is_parked), "no stock")
+
     def test_branches_run_side_by_side_and_each_wait_wakes_the_task(self) -> None:
         for is_group in (False, True):
             with mock.patch("tenure.steps._watcher.warn_of_foreign_work") as warn:

@@ -124,6 +124,13 @@ def slip(way: str) -> None:
     ways = {
         "twice": lambda: run.sleep("charge", 0),
         "name": lambda: fail(NameError("loger")),
+        "method": lambda: run.slepe("a", 0),
+        "keyword": lambda: run.signal("a", timout=1),
+        "module": lambda: time.slepe(0),
+        "attribute": lambda: text().slepe,
+        "type": lambda: text(timout=1),
+        "nested": lambda: run.step("a", run.step, "b", int),
+        "child": lambda: run.call("a", slip_without_steps.with_args(run.task)),
         "argument": lambda: run.call("a", pack),
         "option": lambda: run.step("a", text, retries=1),
         "value": lambda: run.step("a", object),
@@ -132,6 +139,25 @@ def slip(way: str) -> None:
         "stored": lambda: run.with_options(retries=0).step("a", fail, NameError("loger")),
     }
     ways[way]()
+
+
+@tenure.task(retries=0)
+def slip_without_steps(parent: str) -> None:
+    SEEN[parent].append(tenure.current().task)
+    raise NameError("loger")
+
+
+@tenure.task(retries=0)
+async def fail_in_branch(is_slip: bool, is_parked: bool) -> None:
+    run = tenure.current()
+    await run.step_async("charge", text)
+
+    async def branch() -> None:
+        await until(lambda: run._steps.operations.parked if is_parked else run._running)
+        raise NameError("loger") if is_slip else tenure.Fatal("no stock")
+
+    code = until, lambda: run._steps.operations.is_closed
+    await together(run.signal_async("go") if is_parked else run.step_async("slow", *code), branch())
 
 
 @tenure.task(retries=0)
@@ -159,3 +185,8 @@ def status_keys() -> None:
     run.step("paid", run.put, "by-step", "paid")
     run.sleep("rest", 0.05)
     run.put("by-result", "shipped")
+
+
+@tenure.task(retries=0)
+async def forget_await() -> None:
+    tenure.current().step_async("ship", text)

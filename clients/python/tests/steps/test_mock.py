@@ -115,6 +115,16 @@ class InThreads(Mocked, cases.InThreads):
         self.check_pause(self.client.submit(flows.three, 1), "b", "the step `b` was refused: at most 1000 steps")
         assert dict(self.cluster.bodies)["suspend"]["needs_resume"]
 
+    def test_a_nested_step_holds_the_task(self) -> None:
+        self.check_pause(self.client.submit(events.slip, "nested"), "a", "began inside")
+        assert dict(self.cluster.bodies)["suspend"]["needs_resume"]
+
+    def test_only_the_limit_of_steps_advises_a_restart(self) -> None:
+        self.check_pause(self.client.submit(events.slip, "name"), "", "NameError")
+        assert "--restart" not in dict(self.cluster.bodies)["suspend"]["pause"]
+        self.answer("/store", None, (413, {"code": "too-large", "detail": "at most 1000 steps"}))
+        self.check_pause(self.client.submit(flows.three, 1), "b", "--restart` begins anew and repeats every step")
+
     def test_a_race_and_a_retry_pause_on_an_older_node(self) -> None:
         self.answer("/wait", None, (422, {"code": "invalid", "detail": "invalid request: unknown field `of`"}))
         self.check_pause(self.client.submit(events.race), "", "needs cluster version 9")

@@ -32,7 +32,7 @@ def effects_of(attempt: Attempt) -> list[Any]:
 
 def way_out(task: str) -> str:
     """Return the end of the text of a pause at a mistake."""
-    return f"correct that and run `tenure task resume {task}`, or add `--restart` or `--result VALUE`"
+    return f"correct that and run `tenure task resume {task}`, or add `--result VALUE` to end the task"
 
 
 def _refusal(attempt: Attempt, why: str) -> Fatal:

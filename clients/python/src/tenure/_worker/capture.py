@@ -9,6 +9,7 @@ import io
 import logging
 import os
 import sys
+import warnings
 from collections.abc import Iterator
 from typing import Any, TextIO
 
@@ -19,6 +20,8 @@ from .messages import READ_MAX, Channel, Output
 
 def redirect(channel: Channel) -> None:
     """Replace ``sys.stdout`` and ``sys.stderr``. This must happen before modules keep them."""
+    # By default, only the first task of a process would learn that it has skipped a step.
+    warnings.filterwarnings("always", r"coroutine 'Step\w+\.\w+_async' was never awaited", RuntimeWarning, append=True)
     for name, descriptor in (("stdout", 1), ("stderr", 2)):
         stream = _text(_Stream(channel, descriptor))
         setattr(sys, name, stream)

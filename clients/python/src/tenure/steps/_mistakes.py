@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import re
+import sys
 import traceback
 from contextvars import Context
 
@@ -11,22 +13,24 @@ from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
 from .._tokens import masked
 from ..attempts import Attempt, Fatal, Mistake, Stopped
+from ._records import STEPS_MAX
 from .errors import Suspended
+from .methods import _WithOptions
+from .races import First, Started
 
 
 def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Suspended | None:
     """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
-    if is_of_step:
-        is_mistake = isinstance(error, Mistake) and attempt._pauses_at_mistakes
-    else:
-        is_mistake = attempt._has_steps and any(map(_is_slip, members_of(error)))
-    if not is_mistake and not _is_chosen(attempt, error):
+    is_mistake = isinstance(error, Mistake) if is_of_step else any(map(_is_slip, members_of(error)))
+    if not (is_mistake and attempt._pauses_at_mistakes) and not _is_chosen(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
-    if step:
+    if isinstance(error, Mistake) and f"at most {STEPS_MAX} steps" in str(error):
+        remedy = f"`{resume} --restart` begins anew and repeats every step, and `{resume} --result VALUE` ends the task"
+    elif step:
         remedy = f"its code has run: `{resume} --step {step} --value VALUE` goes on, and `{resume}` runs it again"
     else:
         remedy = way_out(attempt.task)
@@ -50,8 +54,29 @@ def warn(attempt: Attempt, text: str) -> None:
 
 
 def _is_slip(error: BaseException) -> bool:
-    # A stored failure also has the class of its cause.
-    return isinstance(error, Mistake) or (isinstance(error, SLIPS) and not isinstance(error, Fatal))
+    if isinstance(error, Fatal):  # A stored failure also has the class of its cause.
+        return isinstance(error, Mistake)
+    return isinstance(error, SLIPS) or _is_unknown_attribute(error) or _is_wrong_call(error)
+
+
+def _is_unknown_attribute(error: BaseException) -> bool:
+    """Return true if a module or an object of a workflow lacks a name. Python 3.9 tells that only in the message."""
+    if type(error) is not AttributeError:
+        return False
+    if re.match(r"(partially initialized )?module .* has no attribute", str(error)):
+        return True
+    if hasattr(error, "obj"):
+        return type(error.obj) in _CLASSES
+    return any(str(error).startswith(f"'{cls.__name__}' object has no") for cls in _CLASSES)
+
+
+def _is_wrong_call(error: BaseException) -> bool:
+    """Return true if a method of a workflow does not take its arguments. Such a call has no frame in the traceback."""
+    if type(error) is not TypeError:
+        return False
+    label = "__qualname__" if sys.version_info >= (3, 10) else "__name__"
+    methods = (getattr(cls, name) for cls in _CLASSES for name in dir(cls) if not name.startswith("_"))
+    return any(str(error).startswith(f"{getattr(it, label)}() ") for it in methods if inspect.isfunction(it))
 
 
 def _is_chosen(attempt: Attempt, error: Exception) -> bool:
@@ -62,3 +87,6 @@ def _is_chosen(attempt: Attempt, error: Exception) -> bool:
 
 #: The errors that no program raises on purpose.
 SLIPS = (NameError, ImportError, SyntaxError)
+
+#: The classes through which a function uses its workflow.
+_CLASSES = (Attempt, _WithOptions, Started, First)

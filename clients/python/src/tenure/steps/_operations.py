@@ -4,6 +4,7 @@ An operation is *active* while its code or a request runs, and *parked* while it
 stored outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of the attempt.
 
 * The first ending is reported, whatever the function does. No operation begins after it.
+* Only a cancellation yields to an error of the function, because a ``TaskGroup`` cancels at the error of a branch.
 * An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that.
 * The order of completion is not stored. So a function that cancels the loser of a race must not go on.
 """
@@ -15,7 +16,7 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from .._calls.retries import message_of
+from .._calls.retries import members_of, message_of
 from .._clock import now
 from ..attempts import STEP, Attempt, Mistake, Stopped
 from ._coroutines import Notifier, in_thread, pass_turns
@@ -48,6 +49,8 @@ class Operations:
         self.has_setback = False
         #: The name of an operation that was cancelled after a sibling had returned.
         self.loser: str | None = None
+        #: The ending that the cancellation of an operation has caused.
+        self.cancellation: BaseException | None = None
         #: True once the ``async`` function has ended, and true if it has raised an error.
         self.is_closed = self.has_failed = False
         #: The time in seconds that the function gets after its ending.
@@ -102,6 +105,14 @@ class Operations:
     def refuse_after_race(self) -> None:
         if self.loser is not None:
             raise Mistake(f"the function goes on although it has cancelled the step `{self.loser}`; {_RACES}")
+
+    def yields_to(self, error: BaseException | None) -> bool:
+        """Return true if an error of the function replaces the ending. A timeout only reports the cancellation."""
+        if self.cancellation is None or self.cancellation is not self.attempt._ending:
+            return False
+        return isinstance(error, Exception) and not any(
+            isinstance(it, asyncio.TimeoutError) for one in members_of(error) for it in (one, one.__context__)
+        )
 
     def failed_beside(self, name: str) -> list[str]:
         """Return the failed steps that were open together with this one."""
@@ -199,6 +210,7 @@ class Operation:
         if self._outer:
             what = f"the step `{self.name}`" if self.name else "a restart"
             self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; move it out of that")
+            self._outer.mistake.unstored = self._outer.name
             raise self._outer.mistake
         if self._attempt._stop_at is not None:
             self._all.grace = min(self._all.grace, SHORT_GRACE)
@@ -221,12 +233,14 @@ class Operation:
     def _note_cancellation(self) -> None:
         if self._all.last_return >= self.began:
             self._all.loser = self.name
-        elif self in self._all.parked:
+            return
+        if self in self._all.parked:
             warn_of_foreign_work(self._attempt, self.name)
-            self._all.end(self._all.suspension())
+            self._all.cancellation = self._all.suspension()
         else:
             remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
-            self._all.end(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
+            self._all.cancellation = asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}")
+        self._all.end(self._all.cancellation)
 
 
 class _LeftBehind(asyncio.CancelledError):

@@ -103,7 +103,7 @@ def check_kind(record: Record, kind: str) -> None:
         raise Suspended(
             blamed(record["name"], record["kind"]),
             f"the step `{record['name']}` is stored as `{record['kind']}`, and the code uses it as `{kind}`; "
-            "give the step in the code another name, or begin anew with `tenure task resume TASK --restart`",
+            "give the step in the code another name",
         )
 
 
