@@ -401,6 +401,8 @@ class Settling:
             from .steps._mistakes import pause_for  # That module needs this one.
 
             ending = self._attempt._ending = pause_for(self._attempt, cause, is_of_step=not is_own) or ending
+        if self._attempt._steps:
+            self._attempt._steps.operations.hold_if_cut_off(ending)
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None
         if ending is error:

@@ -161,6 +161,20 @@ async def fail_in_branch(is_slip: bool, is_parked: bool) -> None:
 
 
 @tenure.task(retries=0)
+async def cancel_sibling(is_race: bool, is_parked: bool) -> None:
+    run = tenure.current()
+    await run.step_async("charge", text)
+    slow = asyncio.ensure_future(run.signal_async("go") if is_parked else run.step_async("slow", until, bool))
+    await until(lambda: run._steps.operations.parked or run._running)
+    if is_race:
+        await run.step_async("fast", text)
+    slow.cancel()
+    if not is_race:
+        raise NameError("loger")
+    await run.step_async("next", text)
+
+
+@tenure.task(retries=0)
 async def stray_effect() -> None:
     run, done = tenure.current(), asyncio.Event()
 

@@ -51,6 +51,14 @@ class InThreads(Real, cases.InThreads):
                 task.skip("rest")
                 assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
 
+    def test_a_pause_holds_the_task_only_if_it_has_cut_off_code(self) -> None:
+        for is_race, text in ((False, "NameError"), (True, "decide a race")):
+            for is_parked in (False, True):
+                task = self.client.submit(events.cancel_sibling, is_race, is_parked)
+                pause = self.until(lambda: task.status().get("pause"))  # noqa: B023
+                assert pause.get("needs_resume", False) == ("runs it again" in pause["why"]) != is_parked, pause
+                self.check_pause(task, "", text)
+
     def test_the_last_write_of_a_key_counts(self) -> None:
         self.client.submit(events.status_keys).result(60)
         assert [self.client.kv.get(key).text for key in ("by-step", "by-result")] == ["paid", "shipped"]

@@ -49,6 +49,8 @@ class Operations:
         self.has_setback = False
         #: The name of an operation that was cancelled after a sibling had returned.
         self.loser: str | None = None
+        #: The name of a step that was cancelled while its code ran.
+        self.cut_off: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
         #: True once the ``async`` function has ended, and true if it has raised an error.
@@ -113,6 +115,12 @@ class Operations:
         return isinstance(error, Exception) and not any(
             isinstance(it, asyncio.TimeoutError) for one in members_of(error) for it in (one, one.__context__)
         )
+
+    def hold_if_cut_off(self, ending: BaseException | None) -> None:
+        """Make a pause last until a resume if cancelled code would otherwise begin again each minute."""
+        if self.cut_off and isinstance(ending, Suspended) and ending.pause and not ending.needs_resume:
+            ending.needs_resume = True
+            ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
     def failed_beside(self, name: str) -> list[str]:
         """Return the failed steps that were open together with this one."""

@@ -95,7 +95,11 @@ class Workflow:
             await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
             self.operations.refuse_after_stop()
         run = CodeRun(self._attempt, operation.name, code, tries.timeout if tries else None)
-        await run.run(operation.is_async)
+        try:
+            await run.run(operation.is_async)
+        except asyncio.CancelledError:
+            self.operations.cut_off = operation.name
+            raise
         operation.raised = run.error
         return run
 
