@@ -30,6 +30,8 @@ class Setup(NamedTuple):
     is_alone: bool = False
     #: The mark by which its descendants are found, if it has one.
     mark: int | None = None
+    #: The number of processes of the worker.
+    children: int = 1
 
 
 class Start(NamedTuple):
@@ -95,6 +97,15 @@ class Answer(NamedTuple):
     value: Any = None
 
 
+class Aborted(NamedTuple):
+    """Call the hooks for a task that has ended for good by a stop, a crash or a refused result."""
+
+    #: The fields of its last :class:`Start`, since a message has only plain data.
+    start: tuple[Any, ...]
+    state: str
+    message: str
+
+
 class Exit(NamedTuple):
     """No more attempts follow."""
 
@@ -112,6 +123,7 @@ class Ready(NamedTuple):
     defaults: dict[str, dict[str, Any]]
     #: Lines about its tasks, which the worker prints once.
     notes: list[str]
+    has_abort_hooks: bool = False
 
 
 class Broken(NamedTuple):
@@ -172,6 +184,8 @@ class Done(NamedTuple):
     effects: list[Any]
     #: True if a failure of the task could undo steps.
     has_steps: bool = False
+    #: True if the cluster may drop the task early when it is short of space.
+    gives_way: bool = False
 
 
 class Failed(NamedTuple):
@@ -242,6 +256,7 @@ Message = Union[
     Memory,
     Leftovers,
     Overdue,
+    Aborted,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}
