@@ -87,7 +87,7 @@ class Find(unittest.TestCase):
         path.chmod(mode)
 
     def test_the_newest_cluster_that_runs_is_found(self) -> None:
-        assert find().nodes == (DEFAULT_NODE,)
+        assert find().nodes == (DEFAULT_NODE,) and find().is_guess and not find(DEFAULT_NODE).is_guess
         for pid, node in ((os.getpid(), "127.0.0.1:1"), (2**22 + 1, "127.0.0.1:2")):
             about = {"cluster": "dev", "nodes": [node], "pid": pid}
             (self.folder / f"context-{pid}.json").write_text(json.dumps(about))

@@ -15,6 +15,7 @@ from unittest import mock
 
 import tenure
 from tenure import _clock
+from tenure._find import Place
 from tenure._http import transport
 from tenure._worker.link import Link
 
@@ -89,6 +90,27 @@ class Networks(unittest.TestCase):
         redirects = iter(range(12))
         with mock.patch("random.uniform", return_value=0), self.assertRaises(tenure.TaskFailed):
             self.client(self.serve(answer)).task("t1").result()
+
+    def test_a_new_client_outlasts_a_restart_and_finds_the_node_at_its_new_address(self) -> None:
+        old, new = resolved("127.0.0.1:1"), resolved(self.serve(Call.as_node))
+        lookups = mock.patch("socket.getaddrinfo", side_effect=[*[old] * 20, *[socket.gaierror()] * 20, new])
+        with lookups, mock.patch("random.uniform", return_value=0):
+            assert self.client("localhost:1").kv.put("a", "1") == 7
+
+    def test_one_name_that_resolves_is_enough(self) -> None:
+        with mock.patch("socket.getaddrinfo", side_effect=[socket.gaierror(), resolved(self.serve(Call.as_node))]):
+            assert self.client("localhost:1", "localhost:2").kv.put("a", "1") == 7
+
+    def test_a_guessed_address_a_chosen_node_and_the_end_of_a_session_get_few_tries(self) -> None:
+        node = self.serve(Call.as_node)
+        guessed, client = transport.Transport(Place((node,), is_guess=True)), self.client(node)
+        session, refusal = client.session(4), transport.Unreached("refused", sent=False)
+        for call in (session.close, lambda: guessed.send("GET", "/"), lambda: client._http.send("GET", "/", node=node)):
+            ask = mock.Mock(side_effect=refusal)
+            refusals = mock.patch.object(guessed, "_ask", ask), mock.patch.object(client._http, "_ask", ask)
+            with refusals[0], refusals[1], mock.patch("random.uniform", return_value=0), suppress(tenure.Unavailable):
+                call()
+            assert 0 < ask.call_count < 10
 
     def test_a_proxy_may_pass_on_only_the_api(self) -> None:
         proxy = self.serve(lambda call: call.as_node() if call.path.startswith("/v1/") else call.answer(404, b""))
@@ -172,6 +194,11 @@ class Networks(unittest.TestCase):
             call.as_node(fresh=True)
 
         assert self.client(self.frozen(), self.serve(buffer), timeout=5).submit("job", "a" * 700_000).id == "t1"
+
+
+def resolved(node: str) -> list[Any]:
+    host, port = node.split(":")
+    return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
 
 
 #: An answer that fits most requests.

@@ -31,6 +31,8 @@ class Place:
     authority: str | None = None
     #: The file from which the authorities come. It is read again for each new connection.
     authority_file: Path | None = None
+    #: True if nothing names a cluster, so that ``nodes`` has only the default address.
+    is_guess: bool = False
 
     def __repr__(self) -> str:
         return f"Place({', '.join(self.nodes)})"
@@ -73,15 +75,14 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
             "create one with `tenure token new worker --role submitter > worker.token`, "
             "and save a context with --token-file and --ca",
         )
-    listed = listed or _listed(saved.get("nodes", ())) or _local() or (DEFAULT_NODE,)
+    listed = listed or _listed(saved.get("nodes", ())) or _local()
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
     token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))
     ca = ca or os.environ.get("TENURE_CA")
-    if ca:
-        file = _path(ca).absolute()
-        return Place(listed, token, _read(file), file)
-    return Place(listed, token, saved.get("authority"), _own_file(saved.get("authority_file")))
+    file = _path(ca).absolute() if ca else _own_file(saved.get("authority_file"))
+    authority = _read(file) if ca and file else saved.get("authority")
+    return Place(listed or (DEFAULT_NODE,), token, authority, file, is_guess=not listed)
 
 
 def _token(text: str | None) -> Hidden | None:

@@ -117,7 +117,7 @@ class Kv:
                 )
             span = 20.0 if timeout is None else max(0.0, min(20.0, quiet + timeout - time.monotonic()))
             path = f"/v1/kv?watch&prefix={escape(prefix)}&from={position}&wait={int(span * 1000)}ms"
-            page = self._http.send("GET", path, wait=span, timeout=30.0, patient=True).json()
+            page = self._http.send("GET", path, wait=span, timeout=30.0).json()
             position = int(page["next"])
             for change in page["changes"]:
                 value = None if change.get("deleted") else decoded(change, "value")

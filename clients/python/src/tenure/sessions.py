@@ -68,7 +68,7 @@ class Session:
             self._abandon()
             # If this fails, the session expires by itself.
             with suppress(TenureError):
-                self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True)
+                self._http.send("DELETE", f"/v1/sessions/{self.id}", repeatable=True, brief=True)
 
     def _renew(self) -> None:
         pause = self._interval

@@ -59,7 +59,7 @@ def poll(
     failing: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
-        # Only a cluster that has answered is waited for, so the first answer must come at once.
+        # Only a cluster that has answered gets more than one request, so the first answer must come at once.
         wait = min(left, MOMENT if soon else WAIT) if http.has_answered else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:

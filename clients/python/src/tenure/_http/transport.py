@@ -146,7 +146,7 @@ class Transport:
         self._first = 0
         #: The node that has answered the last request.
         self._answering: str | None = None
-        #: True if any node has ever answered. Only then is it worth waiting for a cluster that refuses connections.
+        #: True if any node has ever answered. Then the addresses and the authority are right.
         self.has_answered = False
         self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
@@ -181,16 +181,16 @@ class Transport:
         timeout: float | None = None,
         first: int | None = None,
         once: bool = False,
-        patient: bool = False,
+        brief: bool = False,
         hangup: Hangup | None = None,
     ) -> Reply:
         """Send a request to one node after the other until one answers.
 
         ``wait`` is the time that a good answer may take because the node waits for something. With ``node``, only that
-        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again. With
-        ``patient``, a cluster that has answered before is asked until the timeout, even if all addresses refuse.
+        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again.
 
-        The timeout does not count the time of a transfer that makes progress.
+        The request is repeated until the timeout, which does not count the time of a transfer that makes progress.
+        With ``node`` or ``brief``, or if the settings seem wrong, it fails after about a second without any contact.
         """
         repeatable = method == "GET" if repeatable is None else repeatable
         nodes = (node,) if node else self.place.nodes
@@ -205,7 +205,7 @@ class Transport:
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
         while True:
-            reached = patient and self.has_answered
+            reached = may_return = False
             begin = 0 if node else self._first if first is None else first
             for step in range(len(nodes)):
                 place = (begin + step) % len(nodes)
@@ -222,6 +222,7 @@ class Transport:
                     # Only in the first round, so that a line that breaks again and again ends the request.
                     end += why.gained if is_first_round else 0.0
                     reached = reached or (why.sent and not why.hint)
+                    may_return |= self.has_answered or not (why.hint or self.place.is_guess)
                     maybe_applied |= is_write and why.sent
                     failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
                     if not node:
@@ -245,14 +246,16 @@ class Transport:
                         self._first, self._answering = place, nodes[place]
                     self.has_answered = True
                     return reply
-            if once or time.monotonic() + pause >= end or (not reached and pause > 1.0):
+            persists = reached or (may_return and not node and not brief)
+            if once or time.monotonic() + pause >= end or (not persists and pause > 1.0):
                 failure = failure or _silence(nodes, Unreached("no answer in time", sent=False))
                 failure.maybe_applied |= maybe_applied
                 raise failure
             if not reached:
                 self._connect_timeout = FAR_CONNECT_TIMEOUT
             time.sleep(pause * random.uniform(0.5, 1.0))
-            pause, is_first_round = min(pause * 2, 0.5) if reached else pause * 2, False
+            hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
+            pause, is_first_round = min(pause * 2, 0.5) if persists else pause * 2, False
 
     def rows(self, path: str, field: str) -> Iterator[Any]:
         """Yield the rows of all pages of a list."""

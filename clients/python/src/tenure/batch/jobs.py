@@ -267,7 +267,7 @@ class Job:
         return self._write("POST", f"{self._path}/{verb}", {"id": self._id, **body})
 
     def _write(self, method: str, path: str, body: dict[str, Any]) -> JobStatus:
-        return self._seen(self._http.send(method, path, body, repeatable=True, timeout=PATIENCE, patient=True).json())
+        return self._seen(self._http.send(method, path, body, repeatable=True, timeout=PATIENCE).json())
 
     def _seen(self, view: Mapping[str, Any]) -> JobStatus:
         self._id, self._is_open = view["id"], view["state"] == "open"

@@ -91,7 +91,7 @@ def put_stream(result: dict[str, Any], stream: str, content: bytes) -> None:
 
 
 def _piece(http: Transport, path: str) -> bytes:
-    return http.send("GET", path, timeout=PATIENCE, patient=True).body
+    return http.send("GET", path, timeout=PATIENCE).body
 
 
 def report_of(view: Mapping[str, Any]) -> dict[str, Any]:

@@ -64,7 +64,7 @@ class Shards:
         end = time.monotonic() + timeout
         while (span := min(POLL, end - time.monotonic())) > 0:
             path = f"{self._path}?after={revision}&wait={millis(span)}ms"
-            view = self._http.send("GET", path, wait=span, timeout=WATCH_TIMEOUT, patient=True).json()
+            view = self._http.send("GET", path, wait=span, timeout=WATCH_TIMEOUT).json()
             if view["revision"] != revision:
                 return view
         return None
