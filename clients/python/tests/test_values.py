@@ -16,9 +16,11 @@ from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any, NamedTuple
+from unittest import mock
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+import numpy
 from mock_cluster import MockCluster
 
 import tenure.testing
@@ -85,6 +87,19 @@ class Values(unittest.TestCase):
     def test_plain_json_stays_plain(self) -> None:
         value = {"a": [1, 2.5, None, (True, "x")], 7: Color.RED}
         assert dumps(value) == json.dumps(value)
+
+    def test_the_scalars_of_numpy_travel_as_plain_values(self) -> None:
+        for scalar, plain in ((numpy.uint64(2**63), 2**63), (numpy.float32(0.5), 0.5), (numpy.bool_(1), True)):
+            assert dumps([scalar, {scalar: 1}, {scalar}]) == dumps([plain, {plain: 1}, {plain}])
+        for other in (numpy.timedelta64(1, "ns"), numpy.longdouble(1), numpy.complex64(1)):
+            self.assertRaisesRegex(TypeError, "register_type", dumps, other)
+        self.assertRaisesRegex(TypeError, "tolist", dumps, numpy.arange(1))
+
+    def test_a_registered_type_of_numpy_keeps_its_form(self) -> None:
+        with mock.patch.dict("tenure._forms.values._BY_CLASS"):
+            tenure.register_type(numpy.integer, int, numpy.int8)
+            ((key, value),) = loads(dumps({numpy.int8(1): numpy.int8(2)})).items()
+        assert type(key) is type(value) is numpy.int8
 
     def test_keys_with_the_same_text_all_arrive(self) -> None:
         for value in ({1: "a", "1": "b"}, {None: 1, "null": 2}, {True: 1, "true": 2}, {Color.RED: 1, "1": 2}):

@@ -148,10 +148,26 @@ def _to_json(value: Any, is_exact: bool) -> Any:
     if isinstance(value, (list, tuple)):
         return [_to_json(item, is_exact) for item in value]
     if isinstance(value, dict):
-        if TAG in value or not (all(type(key) is str for key in value) or (not is_exact and _has_json_keys(value))):
+        has_text_keys = all(type(key) is str for key in value)
+        if not has_text_keys and "numpy" in sys.modules:
+            value = {_without_numpy(key): item for key, item in value.items()}
+        if TAG in value or not (has_text_keys or (not is_exact and _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
-    return _object_to_json(value)
+    plain = _without_numpy(value)
+    return plain if type(plain) in _SCALARS else _object_to_json(value)
+
+
+def _without_numpy(value: Any) -> Any:
+    """Return a number or boolean of numpy as that of Python, unless its type is registered. Other values stay."""
+    is_number = _is_numpy(value, "generic") and value.dtype.kind in "biuf"
+    # The item of a `longdouble` is itself, because a float cannot hold it.
+    return value.item() if is_number and _BY_CLASS.keys().isdisjoint(type(value).__mro__) else value
+
+
+def _is_numpy(value: object, class_name: str) -> bool:
+    cls = getattr(sys.modules.get("numpy"), class_name, None)
+    return isinstance(cls, type) and isinstance(value, cls)
 
 
 def _has_json_keys(value: dict[Any, Any]) -> bool:
@@ -174,7 +190,8 @@ def _object_to_json(value: Any) -> dict[str, Any]:
         return _tagged(base.name, base.encode(value))
     if models.is_model(cls):
         return _model_to_json(value)
-    raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; see tenure.register_type")
+    hint = "convert it with `tolist()`, or see" if _is_numpy(value, "ndarray") else "see"
+    raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; {hint} tenure.register_type")
 
 
 def _model_to_json(model: Any) -> dict[str, Any]:
