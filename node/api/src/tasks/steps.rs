@@ -231,7 +231,7 @@ pub struct StepPause {
     pub step: String,
     /// The obstacle, in words.
     pub why: String,
-    /// True if the task waits until a client resumes it. Otherwise it tries again each minute.
+    /// True if the task waits until a client resumes it. Otherwise it tries again within a minute.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_resume: bool,
 }

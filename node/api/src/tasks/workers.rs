@@ -550,7 +550,7 @@ pub struct SuspendAttempt {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
     /// An obstacle that an operator must remove, such as a stored value that the code cannot read. The task is then
-    /// shown as a problem, and its next attempt begins after a minute. The first 4 KiB are kept.
+    /// shown as a problem, and its next attempt begins within a minute. The first 4 KiB are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<String>,
     /// With `pause`: true if the next attempt must wait until a client resumes the task.

@@ -133,7 +133,9 @@ impl BareWorkflows {
             "suspend" => finish(Outcome::Suspended(Suspension::any(names(&words.plain[2..])))),
             "restart" => finish(restart(bytes_in(words, "input").unwrap_or_default())),
             "hold" => finish(Outcome::Suspended(Suspension::hold(words.plain[2], "it cannot be stored"))),
-            "pause" => finish(Outcome::Suspended(Suspension::pause(words.plain[2], "it cannot be read"))),
+            "pause" => {
+                finish(Outcome::Suspended(Suspension::pause(words.plain.get(2).unwrap_or(&""), "it cannot be read")))
+            }
             "lose" => MasterCommand::Release { task, fence, cause: ReleaseCause::Evidence },
             "stop" => MasterCommand::Stopped { task, fence },
             _ => return None,

@@ -4,11 +4,13 @@
 //! over.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
     State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
 };
+use protocol::version::Version;
 use protocol::{ClusterTime, Fence, TaskId};
 
 use super::model::Task;
@@ -160,7 +162,11 @@ impl Laws {
                 self.woken += u64::from(!std::mem::take(&mut task.awaits).is_empty());
                 (task.fence, task.pause) = (granted.assigned.map(|grant| grant.fence), None);
             }
-            ClusterChange::Pending { not_before, .. } => {
+            ClusterChange::Pending { attempt, not_before, .. } => {
+                let options = details(state, id).map(|it| it.definition.options);
+                let is_plain = options.is_some_and(|it| !it.has_steps && !it.is_child && !it.undoes_step);
+                let is_short = is_plain && attempt.number <= 6 && state.version() >= Version::V9;
+                task.short_pause = is_short.then(|| Duration::from_millis(500 << attempt.number));
                 task.end_attempt(command, state.time());
                 let is_right = task.pause.as_ref().is_none_or(|pause| pause.until == *not_before);
                 require(is_right, || format!("W10 {id} pauses until {not_before}"))?;

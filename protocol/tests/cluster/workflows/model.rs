@@ -38,6 +38,8 @@ pub struct Task {
     /// The steps at which its last attempt was suspended.
     pub awaits: Vec<String>,
     pub pause: Option<Pause>,
+    /// The duration of a pause at no step, if that is less than a minute.
+    pub short_pause: Option<Duration>,
     /// All signals that its queue has accepted, in their order.
     pub sent: Vec<Sent>,
     pub input: Bytes,

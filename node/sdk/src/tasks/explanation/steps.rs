@@ -141,9 +141,9 @@ impl Facts {
         let next = if known.needs_resume {
             "it waits to be resumed".to_owned()
         } else if not_before > self.now && not_before != ClusterTime::NEVER {
-            format!("it tries again each minute, next in {}", self.time_until(not_before))
+            format!("it tries again in {}", self.time_until(not_before))
         } else {
-            "it tries again each minute".to_owned()
+            "it tries again as soon as it can".to_owned()
         };
         let cause = format!("it is {}: {}", paused_at(&pause.step), pause.why);
         let remedy = format!(

@@ -465,7 +465,7 @@ fn a_parent_names_a_child_that_has_not_ended() {
 fn a_pause_has_its_cause_and_its_remedy() {
     let later = TaskState::Pending { not_before: NOW + Duration::from_secs(42) };
     let mut facts = beside_free_slot(later, vec![assigned(1, 1)]);
-    let remedy = "no step is undone, and no retry is used: it tries again each minute, next in 42s; `tenure task \
+    let remedy = "no step is undone, and no retry is used: it tries again in 42s; `tenure task \
                   resume t42` tries at once, and its options set a step, the input or the result";
     for (step, cause) in [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused: no number")] {
         let Suspension::Pause(pause) = Suspension::pause(step, "no number") else { panic!("it is a pause") };
@@ -474,9 +474,9 @@ fn a_pause_has_its_cause_and_its_remedy() {
     }
     facts.task.state = pending();
     let reasons = facts.reasons();
-    assert!(!reasons[1].text.contains("next in") && reasons[2].code == ReasonCode::Soon, "{reasons:?}");
+    assert!(!reasons[1].text.contains("again in") && reasons[2].code == ReasonCode::Soon, "{reasons:?}");
     facts.details.as_mut().unwrap().needs_resume = true;
-    assert!(!facts.reasons()[1].text.contains("each minute"));
+    assert!(!facts.reasons()[1].text.contains("tries again"));
 }
 
 #[test]

@@ -51,6 +51,9 @@ impl Task {
         match suspension {
             Suspension::Wait(name) => self.awaits = vec![name.clone()],
             Suspension::Any(names) => self.awaits.clone_from(names),
+            Suspension::Pause(pause) if pause.step.is_empty() => {
+                self.pause_at("", now + self.short_pause.unwrap_or(STEP_PAUSE), now);
+            }
             Suspension::Pause(pause) => self.pause_at(&pause.step, now + STEP_PAUSE, now),
             Suspension::Hold(pause) => self.pause_at(&pause.step, now + MAX_WAIT, now),
             Suspension::Restart(restart) => {

@@ -26,7 +26,7 @@ pub const MAX_TREE_LEVELS: usize = 16;
 pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The timeout of the wait for a signal that has none of its own.
 pub const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
-/// The time from a [pause](crate::state::Suspension::Pause) of a task to its next attempt.
+/// The longest time from a [pause](crate::state::Suspension::Pause) of a task to its next attempt.
 pub const STEP_PAUSE: Duration = Duration::from_secs(60);
 /// The greatest size of the detail of a step's error, in bytes.
 pub const MAX_ERROR_DETAIL: usize = 16 * 1024;

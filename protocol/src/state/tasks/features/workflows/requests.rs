@@ -157,7 +157,7 @@ pub struct StepQuery {
 pub enum Suspension {
     /// The next attempt begins when the step with this name has ended, or has rested after a failed try.
     Wait(String),
-    /// The next attempt begins after [`STEP_PAUSE`]. Until then, the task is shown as a problem.
+    /// The next attempt begins within [`STEP_PAUSE`]. Until then, the task is shown as a problem.
     Pause(StepPause),
     /// The same as [`Self::Wait`], for the first of these steps.
     Any(Vec<String>),

@@ -4,6 +4,7 @@
 //! in between. So the report looks at the steps: the task sleeps only if none of them is ready.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::bounds::{MAX_WAIT, STEP_PAUSE};
 use super::records::{Standing, StoredStep};
@@ -82,10 +83,22 @@ impl Tasks {
         let (standing, duration) = if needs_remedy {
             (Standing::Halted { kind, pause }, MAX_WAIT)
         } else {
-            (Standing::Paused { kind, pause }, STEP_PAUSE)
+            let duration = self.duration_of_pause(attempt, &pause);
+            (Standing::Paused { kind, pause }, duration)
         };
         self.workflows.set_standing(id, standing);
         timeout.min(now + duration)
+    }
+
+    /// Returns the time until the next attempt. For a task outside of workflows, it doubles from a second, because such
+    /// a task mostly waits for the next worker of a rolling deployment (W10).
+    fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
+        let record = self.records[&attempt.task].record();
+        let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();
+        if is_in_workflow || !pause.step.is_empty() || self.version < Version::V9 {
+            return STEP_PAUSE;
+        }
+        STEP_PAUSE.min(Duration::from_secs(2u64.saturating_pow(attempt.number.saturating_sub(1))))
     }
 
     /// Returns true if a step becomes ready without a further attempt.
