@@ -57,6 +57,12 @@ class Actors(unittest.TestCase):
         self.assertRaises(tenure.Invalid, self.client.actor, "demo.counter", "")
         self.assertRaises(ValueError, actor.call, float("nan"))
 
+    def test_a_failure_frees_its_once_key(self) -> None:
+        carol = self.client.actor("demo.account", "carol")
+        self.assertRaises(tenure.ActorFailed, carol.call, {"withdraw": 5}, once="k")
+        carol.call({"deposit": 12})
+        assert carol.call({"withdraw": 5}, once="k") == carol.call({"withdraw": 5}, once="k") == 7
+
     def test_dead_letters_are_retried_and_removed(self) -> None:
         actors, kind = self.client.actors, "demo.account"
         alice, bob = self.client.actor(kind, "alice"), self.client.actor(kind, "bob")

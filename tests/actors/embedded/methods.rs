@@ -96,9 +96,10 @@ fn a_rejection_is_final_and_typed_and_its_replay_is_the_same_message() {
         async |cluster| {
             let client = cluster.client(0).timeout(LONG);
             let tea = client.to::<Stock>("tea");
-            assert!(matches!(tea.take("many".into()).await, Err(CallError::Other(Error::Actor(_)))));
+            assert!(matches!(tea.take("many".into()).once("k").await, Err(CallError::Other(Error::Actor(_)))));
             assert_eq!(tea.tries().await, Ok(3));
 
+            // The failure has freed its key.
             let take = || tea.take("2".into()).once("k");
             let id = take().send().await.unwrap();
             assert_eq!(take().await, Err(CallError::Rejected(SoldOut(0))));

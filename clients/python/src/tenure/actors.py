@@ -37,6 +37,7 @@ class Actor:
         A second message with the same key ``once`` is not handled, and gets the answer of the first one. The key stays
         for the time ``keep``, by default an hour. ``timeout`` is that of the client by default. After an error with
         ``maybe_applied``, the actor may still handle the message. The key of another method raises :class:`Invalid`.
+        A failure of the handler frees the key, so that a repetition is handled. A rejection does not.
         """
         answer = self._deliver("call", message, once, keep, timeout)
         if answer["outcome"] == "replied":
@@ -102,6 +103,9 @@ class Actor:
         # The cluster stores and limits this very text, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         path, headers = f"{self._path}/{verb}", {"Content-Type": "application/json"}
+        # A random key stays after a failure, or a late copy of the request could still take effect.
+        if once is not None:
+            headers["Tenure-Free-Key"] = "1"
         return self._http.send("POST", path, body, headers=headers, repeatable=True, timeout=timeout_ms / 1000).json()
 
 

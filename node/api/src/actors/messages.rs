@@ -8,12 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::{Body, Name};
 use crate::types::{JsonText, Schema};
 
+/// The header with which a call lets a failed turn free its once key.
+pub const FREE_KEY: &str = "tenure-free-key";
+
 endpoints! {
     group "actors";
 
     /// Send a message to a durable actor, and wait for its reply.
     CALL: Endpoint<(Name, Name), Body<NewMessage>, ActorReply> = POST "/v1/actors/{kind}/{key}/call", "callActor" {
         .header("Idempotency-Key", "The once key of the message.")
+        .header("Tenure-Free-Key", "With `1`, a failure that may pass frees the once key. A rejection keeps it.")
         .status(200, "The turn has ended. `outcome` says if the actor has replied or failed.")
     };
 

@@ -8,6 +8,7 @@ use protocol::state::bounds::MAX_KEEP;
 use serde::de::DeserializeOwned;
 
 use super::{Cluster, Request};
+use crate::actors::messages::FREE_KEY;
 use crate::coordination::rights::{self, RightQuery};
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::{Body, Endpoint, Fills, Input, Name};
@@ -84,8 +85,10 @@ impl Cluster {
         let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
         let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
         message.keep_ms = wanted.max(Some(needed));
+        // A random key stays after a failure, or a late copy of the request could still take effect.
+        let frees_key = if message.once.is_some() { "1" } else { "0" };
         message.once.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
-        self.send_once(endpoint.request(actor, &message)).await?.answer()
+        self.send_once(endpoint.request(actor, &message).header(FREE_KEY, frees_key)).await?.answer()
     }
 
     /// Waits until a task has ended, for as long as it takes, and returns it.

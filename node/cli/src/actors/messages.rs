@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Once key: a second message to this actor with the same key is not handled, and gets the first answer. Another
-    /// method is refused
+    /// method is refused. A call whose handler fails frees the key
     #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
     once: Option<String>,
     /// Keep the once key at least this long, up to 30d [default: 1h]

@@ -16,7 +16,7 @@ use protocol::MessageId;
 use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
 use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent,
-    SetId, SetPurpose,
+    SetId, SetPurpose, TurnResult,
 };
 use tokio::time::Instant;
 
@@ -41,6 +41,7 @@ pub struct Call<R> {
     body: Result<Bytes, Error>,
     once: Option<Arc<str>>,
     keep: Duration,
+    frees_key: bool,
     result: Outcome<R>,
 }
 
@@ -58,17 +59,19 @@ pub(crate) struct Received(Mutex<HashMap<SetId, Vec<MessageId>>>);
 
 impl<R> Call<R> {
     pub(super) fn new(client: &Client, actor: ActorId, body: Result<Bytes, Error>, result: Outcome<R>) -> Self {
-        Self { client: client.clone(), actor, body, once: None, keep: KEEP, result }
+        Self { client: client.clone(), actor, body, once: None, keep: KEEP, frees_key: true, result }
     }
 
     pub(super) fn without_reply(self) -> Call<MessageId> {
-        let Self { client, actor, body, once, keep, .. } = self;
-        Call { client, actor, body, once, keep, result: Outcome::Accepted(|id| id) }
+        let Self { client, actor, body, once, keep, frees_key, .. } = self;
+        Call { client, actor, body, once, keep, frees_key, result: Outcome::Accepted(|id| id) }
     }
 
     /// Sets a key that makes a repetition safe, also from another process. A second message to this actor with the same
-    /// key is not handled, even if its arguments differ. It gets the reply or the failure of the first one. A message for
-    /// another method, or another variant of an enum, gets [`Error::Invalid`].
+    /// key is not handled, even if its arguments differ. It gets the reply or the rejection of the first one. A message
+    /// for another method, or another variant of an enum, gets [`Error::Invalid`].
+    ///
+    /// A call that returns the failure of its turn frees the key, so that a repetition is handled.
     pub fn once(self, key: impl AsRef<str>) -> Self {
         Self { once: Some(key.as_ref().into()), ..self }
     }
@@ -77,6 +80,12 @@ impl<R> Call<R> {
     /// limit 30 days.
     pub fn keep(self, keep: Duration) -> Self {
         Self { keep, ..self }
+    }
+
+    /// Decides if a failure frees the once key. A key that only guards against late copies of one request must stay.
+    #[doc(hidden)]
+    pub fn frees_key(self, frees_key: bool) -> Self {
+        Self { frees_key, ..self }
     }
 
     /// Sets the time limit, instead of the client's timeout.
@@ -90,14 +99,15 @@ impl<R: 'static> IntoFuture for Call<R> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, actor, body, once, keep, result } = self;
+        let Self { client, actor, body, once, keep, frees_key, result } = self;
         async move {
+            let (is_call, has_key) = (matches!(result, Outcome::Reply(_)), once.is_some());
             let exchange = Exchange::begin(client, actor);
-            let keep = exchange.keep().max(if once.is_some() { keep } else { Duration::ZERO });
-            let message =
-                NewMessage { body: checked(body?)?, is_call: matches!(result, Outcome::Reply(_)), once, keep };
+            let keep = exchange.keep().max(if has_key { keep } else { Duration::ZERO });
+            let message = NewMessage { body: checked(body?)?, is_call, once, keep };
             let id = exchange.send_one(message).await?;
             match result {
+                Outcome::Reply(decode) if has_key => decode(exchange.keyed_reply(id, frees_key).await?),
                 Outcome::Reply(decode) => decode(exchange.reply(id).await?),
                 Outcome::Accepted(convert) => Ok(convert(id)),
             }
@@ -135,13 +145,10 @@ impl Exchange {
 
     /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
     pub(super) async fn send(&self, messages: Vec<NewMessage>) -> Result<Vec<MessageId>, Error> {
-        let ActorId { kind, key } = &self.actor;
+        let kind = &self.actor.kind;
         let mut pause = PAUSE_MIN;
         loop {
-            let received = self.client.received().take(kind);
-            let action = ActorAction::Send { key: key.clone(), messages: messages.clone(), received };
-            let operation = Operation::Actors(ActorOperation { kind: kind.clone(), action });
-            match self.client.clone().timeout(self.left()).write(operation).await?.try_into()? {
+            match self.write(messages.clone(), self.client.received().take(kind)).await? {
                 Sent::Accepted(ids) => return Ok(ids),
                 Sent::MailboxFull => return Err(Error::MailboxFull),
                 // A last try without time for its answer would leave the outcome unknown.
@@ -156,13 +163,33 @@ impl Exchange {
 
     /// Waits for the reply to a call that the cluster has accepted.
     pub(super) async fn reply(&self, id: MessageId) -> Result<Bytes, Error> {
+        let result = self.result(id).await?;
+        self.client.received().lock().entry(self.actor.kind.clone()).or_default().push(id);
+        result.map_err(|failure| self.error(failure))
+    }
+
+    /// Does the same for a call with a once key. A failure is confirmed at once, because another process may retry.
+    async fn keyed_reply(&self, id: MessageId, frees_key: bool) -> Result<Bytes, Error> {
+        let result = self.result(id).await?;
+        if frees_key && result.as_ref().is_err_and(ActorFailure::may_pass) {
+            // After an error, the next try gets the same failure and frees the key.
+            let _ = self.write(Vec::new(), vec![id]).await;
+        }
+        result.map_err(|failure| self.error(failure))
+    }
+
+    async fn write(&self, messages: Vec<NewMessage>, received: Vec<MessageId>) -> Result<Sent, Error> {
+        let ActorId { kind, key } = self.actor.clone();
+        let action = ActorAction::Send { key, messages, received };
+        let operation = Operation::Actors(ActorOperation { kind, action });
+        Ok(self.client.clone().timeout(self.left()).write(operation).await?.try_into()?)
+    }
+
+    async fn result(&self, id: MessageId) -> Result<TurnResult, Error> {
         loop {
             let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
             match self.client.clone().timeout(self.left()).read(query).await.map(ReplyState::try_from) {
-                Ok(Ok(ReplyState::Done(result))) => {
-                    self.client.received().lock().entry(self.actor.kind.clone()).or_default().push(id);
-                    return result.map_err(|failure| self.error(failure));
-                }
+                Ok(Ok(ReplyState::Done(result))) => return Ok(result),
                 Err(Error::Busy) if self.left() > PAUSE_MAX => tokio::time::sleep(PAUSE_MAX).await,
                 _ => return Err(Error::NoReply { waited: self.began.elapsed() }),
             }

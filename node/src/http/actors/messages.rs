@@ -33,7 +33,8 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn call(state: HttpState, headers: HeaderMap, path: (Name, Name), body: Body<NewMessage>) -> Answer<ActorReply> {
-    let call = prepare(&state, &headers, path, body, ActorKind::call).await?;
+    let frees_key = headers.get(messages::FREE_KEY).is_some_and(|value| value == "1");
+    let call = prepare(&state, &headers, path, body, ActorKind::call).await?.frees_key(frees_key);
     let turn = async {
         match call.await {
             Err(Error::Actor(failure)) => Ok(Err(failure)),

@@ -38,6 +38,16 @@ pub enum ActorFailure {
 }
 
 impl ActorFailure {
+    /// Returns true if a repetition of the message may succeed, and harms no host.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        match self {
+            Self::Failed(_) | Self::UnreadableMessage(_) | Self::UnreadableState(_) | Self::Refused(_) => true,
+            Self::KillsHosts | Self::Removed | Self::Rejected { .. } => false,
+        }
+    }
+
     /// Returns the failure with a text that is short enough to be stored.
     pub(crate) fn shortened(mut self) -> Self {
         if let Self::Failed(text)

@@ -47,11 +47,11 @@ pub use self::notes::MessageOrigin;
 pub use self::operation::*;
 pub use self::query::*;
 pub(super) use self::records::Actors;
-use self::records::{Content, Letter, weight};
+use self::records::{Content, Letter, Reply, weight};
 pub use self::retry::ActorRetry;
 pub use self::stuck::{FAILED_START_KEEP, StuckActor, StuckCause};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
-use super::{Answer, Capacity, ClusterChange, Refused, Resource, SetId, State, Step};
+use super::{Answer, Capacity, ClusterChange, Refused, Resource, SetId, SetPurpose, State, Step};
 use crate::mutants::{Bug, is_on};
 use crate::types::MessageId;
 use crate::version::Version;
@@ -165,6 +165,7 @@ impl Actors {
     pub(super) fn begin_version(&mut self, version: Version) {
         self.has_notes = version >= Version::V8;
         self.has_methods = version >= Version::V9;
+        self.frees_keys = version >= Version::V9;
     }
 
     /// Returns the id of the earlier message with the once key of this one.
@@ -173,9 +174,19 @@ impl Actors {
     }
 
     fn forget_reply(&mut self, kind: &SetId, id: MessageId) {
-        if self.replies.get(&id).is_some_and(|reply| reply.actor.kind == *kind && reply.once.is_none()) {
+        if self.replies.get(&id).is_some_and(|reply| reply.actor.kind == *kind && !self.keeps_key(id, reply)) {
             self.take_reply(id);
         }
+    }
+
+    /// Returns true if a reply has a once key that stays when the caller confirms it (H9). A failed singleton may have
+    /// had effects, and a dead letter may be replayed.
+    fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
+        let may_repeat = self.frees_keys
+            && matches!(content, Content::Done(Err(failure)) if failure.may_pass())
+            && actor.kind.purpose == SetPurpose::Actors
+            && !self.dead.contains_key(&(actor.kind.clone(), id));
+        once.is_some() && !may_repeat
     }
 
     fn remove(&mut self, actor: &ActorId, step: &mut Step<'_>) -> Result<(), Refused> {

@@ -41,7 +41,8 @@ pub enum ActorAction {
         key: Arc<str>,
         /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
         messages: Vec<NewMessage>,
-        /// Earlier calls to this kind whose replies the caller has. They are deleted, unless they have a once key.
+        /// Earlier calls to this kind whose replies the caller has. They are deleted, but one with a once key only if
+        /// it is a failure that may pass (H9 in `docs/internals/rules.md`).
         received: Vec<MessageId>,
     },
     /// Reports the work of a host. Each report is judged by itself. Answered with [`ActorAnswer::Judged`].

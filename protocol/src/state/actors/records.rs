@@ -37,6 +37,8 @@ pub(in crate::state) struct Actors {
     pub(super) has_notes: bool,
     /// True if the version of the cluster ties once keys to methods.
     pub(super) has_methods: bool,
+    /// True if the version of the cluster lets a caller free the once key of a failure.
+    pub(super) frees_keys: bool,
     /// The mailboxes whose first letters have failed more often than the default policy allows.
     pub(super) failing: OrdSet<ActorId>,
     /// The keys of the mailboxes that are ready, by kind, shard and stamp.

@@ -46,6 +46,8 @@ pub struct Ledger {
     fill: f64,
     /// True if the cluster has version 8.
     keeps_ids: bool,
+    /// True if the cluster has version 9.
+    frees_keys: bool,
 }
 
 impl Ledger {
@@ -53,6 +55,7 @@ impl Ledger {
     pub fn follow(&mut self, &Applied { command, before, answer, changes, state }: &Applied<'_>) -> Verdict {
         (self.time, self.before) = (state.time(), before);
         self.keeps_ids = state.version() >= Version::V8;
+        self.frees_keys = state.version() >= Version::V9;
         for mailbox in self.actors.values_mut() {
             mailbox.keeps_ids = self.keeps_ids;
             mailbox.holdover.take_if(|(host, _)| !state.has_session(host.session));
@@ -130,7 +133,7 @@ impl Ledger {
             && matches!(answer, Answer::Actors(_) | Answer::Refused(Refused::Quota(_)))
         {
             for mailbox in self.actors.values_mut() {
-                mailbox.stored.retain(|id, (_, once)| once.is_some() || !received.contains(id));
+                mailbox.confirm(received, self.frees_keys && kind.purpose == SetPurpose::Actors);
             }
         }
         match (action, answer) {

@@ -99,6 +99,18 @@ impl Mailbox {
         Ok(())
     }
 
+    /// Follows a caller that confirms these replies (H9).
+    pub fn confirm(&mut self, received: &[MessageId], frees_keys: bool) {
+        use ActorFailure::{Failed, Refused, UnreadableMessage, UnreadableState};
+        let is_freed = |id: &MessageId| {
+            let failure = self.results.get(id).and_then(|result| result.as_ref().err());
+            frees_keys
+                && matches!(failure, Some(Failed(_) | Refused(_) | UnreadableMessage(_) | UnreadableState(_)))
+                && self.dead.iter().all(|letter| letter.id != Some(*id))
+        };
+        self.stored.retain(|id, (_, once)| !received.contains(id) || (once.is_some() && !is_freed(id)));
+    }
+
     /// Runs the first letters one by one, and checks that a host has reported the same (H5, H6). Returns the new state.
     pub fn replay(&self, host: Host, turns: &Turns, retry: ActorRetry) -> Result<Option<Bytes>, String> {
         let (mut state, mut results, mut effects) = (self.state.clone(), Vec::new(), Vec::new());

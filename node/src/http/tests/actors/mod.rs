@@ -72,6 +72,18 @@ async fn a_call_without_a_reply_may_be_applied_and_its_key_fetches_the_reply() {
 }
 
 #[tokio::test]
+async fn a_failure_frees_its_once_key_only_on_request() {
+    let fixture = fixture();
+    let host = hosted(&fixture).await;
+    let plain = fixture.once(call(json!({ "message": 1, "once": "k" })));
+    tokio::join!(plain, host.fail(ActorFailure::Failed("outage".into()))).0.unwrap();
+    let keyed = NewMessage { once: Some("k".into()), ..message("1") };
+    let freeing = async || fixture.cluster.deliver(messages::CALL, ALICE, keyed.clone()).await.unwrap().outcome;
+    assert_eq!(freeing().await, TurnOutcome::Failed);
+    assert_eq!(tokio::join!(freeing(), host.echo()).0, TurnOutcome::Replied);
+}
+
+#[tokio::test]
 async fn the_client_repeats_a_call_at_another_node_and_remembers_that_it_was_sent() {
     let fixture = fixture();
     let host = hosted(&fixture).await;

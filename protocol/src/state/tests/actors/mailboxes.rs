@@ -228,6 +228,21 @@ fn a_reply_goes_when_its_caller_has_it_unless_it_has_a_once_key() {
 }
 
 #[test]
+fn a_confirmed_failure_frees_its_once_key_unless_it_is_a_dead_letter() {
+    for is_call in [true, false] {
+        let (mut stage, message) = (Stage::new(), NewMessage { is_call, once: Some("x".into()), ..call("1") });
+        let first = stage.send("a", message.clone());
+        let turns = Turns { results: vec![Err(ActorFailure::Failed(String::new()))], ..Turns::default() };
+        stage.report_first(|_| HostWork::TurnsUnder(ActorRetry::tries(1), turns));
+        assert_eq!(stage.send("a", message.clone()), first);
+        let received = (0..=stage.world.state.revision().0).map(MessageId).collect();
+        stage.act(ActorAction::Send { key: "a".into(), messages: vec![], received });
+        stage.world.assert_restorable();
+        assert_eq!(stage.send("a", message) != first, is_call);
+    }
+}
+
+#[test]
 fn a_once_key_is_refused_to_another_method_until_it_expires() {
     let (mut stage, once) = (Stage::new(), |body: &'static str| NewMessage { once: Some("x".into()), ..call(body) });
     let first = stage.send("a", once(r#"{"take":2}"#));
