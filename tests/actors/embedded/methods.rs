@@ -37,6 +37,10 @@ impl Stock {
         Ok(turn.id())
     }
 
+    pub async fn supply(&self, turn: &mut Turn<Self>, item: String) -> Result<u32, ActorError> {
+        Ok(turn.client().to::<Self>(item).add(1, None).await?)
+    }
+
     pub fn tries(&self) -> u32 {
         self.tries.swap(0, Ordering::SeqCst)
     }
@@ -153,6 +157,21 @@ fn json_reaches_only_the_public_methods_and_a_bad_call_fails_alone() {
                 let is_right = result.as_ref().map_or_else(|it| it.to_string().contains(expected), |it| it == expected);
                 assert!(is_right, "{json}: {result:?}");
             }
+        },
+    );
+}
+
+#[test]
+fn a_call_that_would_wait_for_its_own_turn_is_refused() {
+    with_cluster(
+        |nodes| nodes.nodes(1).actor(Stock::default()),
+        async |cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let tea = client.to::<Stock>("tea");
+            assert_eq!(tea.supply("milk".into()).await, Ok(1));
+            let error = tea.supply("tea".into()).await.unwrap_err();
+            assert!(error.to_string().contains("calls itself"), "{error}");
+            assert_eq!(tea.add(0, None).await, Ok(0));
         },
     );
 }

@@ -20,6 +20,7 @@ use protocol::state::{
 };
 use tokio::time::Instant;
 
+use super::own_turn;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -32,7 +33,8 @@ use crate::error::Error;
 /// # Errors
 ///
 /// When awaited: [`Error::Actor`] if the turn failed, [`Error::MailboxFull`] if the actor is busy, and after the timeout of
-/// the client [`Error::NoHost`] or [`Error::NoReply`]; see [`Error`].
+/// the client [`Error::NoHost`] or [`Error::NoReply`]. [`Error::Invalid`] if a turn awaits a reply of its own actor;
+/// see [`Error`].
 #[must_use = "nothing is sent until this is awaited"]
 #[derive(Debug)]
 pub struct Call<R> {
@@ -102,6 +104,9 @@ impl<R: 'static> IntoFuture for Call<R> {
         let Self { client, actor, body, once, keep, frees_key, result } = self;
         async move {
             let (is_call, has_key) = (matches!(result, Outcome::Reply(_)), once.is_some());
+            if is_call {
+                own_turn::check_call(&actor, &client)?;
+            }
             let exchange = Exchange::begin(client, actor);
             let keep = exchange.keep().max(if has_key { keep } else { Duration::ZERO });
             let message = NewMessage { body: checked(body?)?, is_call, once, keep };

@@ -11,6 +11,7 @@ pub mod host;
 mod kind;
 mod methods;
 mod outbox;
+mod own_turn;
 mod runner;
 #[cfg(feature = "ractor-0-16")]
 pub mod singleton;

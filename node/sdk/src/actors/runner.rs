@@ -10,11 +10,11 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::hosting::{Handled, HostInput, Run};
 use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
-use protocol::state::{MessageBatch, SetId, SetPurpose};
+use protocol::state::{ActorId, MessageBatch, SetId, SetPurpose};
 
 use super::durable::{decode_state, encode};
 use super::host::{Hosted, Jobs, Member, Runner};
-use super::{DurableActor, Turn};
+use super::{DurableActor, Turn, own_turn};
 use crate::canonical::Canonical;
 use crate::client::{Client, ClientInternals as _};
 
@@ -33,7 +33,9 @@ struct Durable<A> {
 
 impl<A: DurableActor> Runner for Durable<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs) {
-        self.member.spawn(jobs, run_batch(self.actor.clone(), self.member.client.clone(), batch).map(Ok));
+        let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.member.client.clone());
+        let turns = run_batch(self.actor.clone(), client.clone(), batch);
+        self.member.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
     }
 }
 
