@@ -273,7 +273,9 @@ class Sender:
         for first in range(0, len(ids), GROUP_MAX):
             body = {"tasks": ids[first : first + GROUP_MAX]}
             try:
-                self._client._http.send("POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE)
+                self._client._http.send(
+                    "POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE, brief=True
+                )
             except TenureError:
                 return ids[first:]
         return []
