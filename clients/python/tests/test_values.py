@@ -20,7 +20,6 @@ from unittest import mock
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-import numpy
 from mock_cluster import MockCluster
 
 import tenure.testing
@@ -89,6 +88,8 @@ class Values(unittest.TestCase):
         assert dumps(value) == json.dumps(value)
 
     def test_the_scalars_of_numpy_travel_as_plain_values(self) -> None:
+        import numpy
+
         for scalar, plain in ((numpy.uint64(2**63), 2**63), (numpy.float32(0.5), 0.5), (numpy.bool_(1), True)):
             assert dumps([scalar, {scalar: 1}, {scalar}]) == dumps([plain, {plain: 1}, {plain}])
         for other in (numpy.timedelta64(1, "ns"), numpy.longdouble(1), numpy.complex64(1)):
@@ -96,6 +97,8 @@ class Values(unittest.TestCase):
         self.assertRaisesRegex(TypeError, "tolist", dumps, numpy.arange(1))
 
     def test_a_registered_type_of_numpy_keeps_its_form(self) -> None:
+        import numpy
+
         with mock.patch.dict("tenure._forms.values._BY_CLASS"):
             tenure.register_type(numpy.integer, int, numpy.int8)
             ((key, value),) = loads(dumps({numpy.int8(1): numpy.int8(2)})).items()
