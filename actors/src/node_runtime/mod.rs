@@ -146,6 +146,15 @@ impl NodeRuntime {
         async move { fatal.raised().await }
     }
 
+    /// Takes no new work, and waits at most `drain` for running attempts. All else goes on until [`Self::shutdown`], which
+    /// also explains `is_last`.
+    pub async fn finish_attempts(&self, drain: Duration, is_last: impl Future<Output = ()>) {
+        tokio::select! {
+            _ = drain_worker(&self.parts, drain) => {}
+            () = idle_without_quorum(&self.parts, is_last) => {}
+        }
+    }
+
     /// Stops the node gracefully.
     ///
     /// If the node leads, it first transfers its leadership. Then it takes no new work, waits at most `drain` for
@@ -175,14 +184,9 @@ impl NodeRuntime {
     ) {
         let Self { parts, actor_thread } = self;
         parts.outbound.deliver(Local::Replica(replica::Input::Leave));
-        let nothing_runs_in_vain = async {
-            is_last.await;
-            // The sender is in `parts`, so this cannot fail.
-            let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
-        };
         tokio::select! {
             () = leave(&parts, drain) => {}
-            () = nothing_runs_in_vain => tracing::info!(
+            () = idle_without_quorum(&parts, is_last) => tracing::info!(
                 target: "actors::host",
                 "too few voters are left for a quorum: this node stops without waiting for a new leader"
             ),
@@ -202,9 +206,8 @@ impl NodeRuntime {
 /// Transfers leadership, ends the work of this node, and returns when the master knows.
 async fn leave(parts: &Parts, drain: Duration) {
     hand_over(parts).await;
-    parts.outbound.deliver(Local::Worker(worker::Input::Drain));
-    let mut is_idle = parts.is_idle.subscribe();
-    if tokio::time::timeout(drain, is_idle.wait_for(|idle| *idle)).await.is_err() {
+    if !drain_worker(parts, drain).await {
+        let mut is_idle = parts.is_idle.subscribe();
         parts.outbound.deliver(Local::Worker(worker::Input::Stop));
         // The worker stops within `LAST_WORDS` and one election timeout. The limit here is longer, and ends the wait if
         // the thread of the actors is blocked.
@@ -212,6 +215,20 @@ async fn leave(parts: &Parts, drain: Duration) {
     }
     // This node may still lead, or lead again, because no other node was able to. Another one may be able to by now.
     hand_over(parts).await;
+}
+
+/// Lets the worker take no new work. Returns true if its attempts have ended in time, and the master knows.
+async fn drain_worker(parts: &Parts, time: Duration) -> bool {
+    parts.outbound.deliver(Local::Worker(worker::Input::Drain));
+    let mut is_idle = parts.is_idle.subscribe();
+    tokio::time::timeout(time, is_idle.wait_for(|idle| *idle)).await.is_ok()
+}
+
+/// Waits until no quorum can form again, and no attempt runs.
+async fn idle_without_quorum(parts: &Parts, is_last: impl Future<Output = ()>) {
+    is_last.await;
+    // The sender is in `parts`, so this cannot fail.
+    let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
 }
 
 /// Transfers leadership if this node leads, so that the cluster is hardly interrupted. If no other node can lead, each

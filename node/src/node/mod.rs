@@ -243,15 +243,17 @@ impl Node {
     }
 
     /// Shuts the node down gracefully: it accepts no more work, waits at most `drain` for running attempts, stops the
-    /// others, and leaves the cluster. Its durable actors and singletons move to other nodes first, within the same time.
-    /// Meanwhile it gives its stored outputs to the voters.
+    /// others, and leaves the cluster. Meanwhile it gives its stored outputs to the voters.
+    ///
+    /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait. They
+    /// get the rest of `drain`, and up to two seconds more if the attempts have used it up.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
     /// as the death of a worker. A task that may run only once, and has begun, ends as lost.
     ///
     /// If nothing runs, the shutdown takes about a second, also on the last of several nodes that stop together. After
-    /// `drain`, it takes at most seven election timeouts and six seconds. That is the time to find out that no other
+    /// `drain`, it takes at most seven election timeouts and eight seconds. That is the time to find out that no other
     /// node can take over or receive the leave message.
     ///
     /// Not cancellation safe: if the future is dropped, the node stops without a leave message.
@@ -272,7 +274,7 @@ impl Node {
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
-        hosts.drain(drain, inside.is_last()).await;
+        drain_hosts(hosts, &node_runtime, drain, || inside.is_last()).await;
         let time_left = || drain.saturating_sub(began.elapsed());
         let last_files = async {
             inside.files.finish_shutdown(time_left()).await;
@@ -296,6 +298,28 @@ impl std::fmt::Debug for Node {
         f.debug_struct("Node").field("identity", &self.inside.identity).finish_non_exhaustive()
     }
 }
+
+/// Passes on the actors of a node, if it hosts any, when its attempts have ended.
+///
+/// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer, and
+/// the singletons of the leader could not stop in order.
+pub(crate) async fn drain_hosts<F: Future<Output = ()>>(
+    hosts: Hosts,
+    node_runtime: &NodeRuntime,
+    drain: Duration,
+    is_last: impl Fn() -> F,
+) {
+    if hosts.joining().is_none() {
+        return;
+    }
+    let began = std::time::Instant::now();
+    node_runtime.finish_attempts(drain, is_last()).await;
+    let time_left = drain.saturating_sub(began.elapsed());
+    hosts.drain(time_left.max(drain.min(LAST_TURNS)), is_last()).await;
+}
+
+/// Time for the last turns of actors, if the attempts have used up the drain time.
+const LAST_TURNS: Duration = Duration::from_secs(2);
 
 /// Interval between two checks while the node is not ready.
 const POLL: Duration = Duration::from_millis(10);

@@ -1,9 +1,10 @@
-//! Long turns while their host shuts down.
+//! Long turns and tasks while their host shuts down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tenure::{TaskCx, TaskError};
 use tokio::sync::Semaphore;
 
 use super::{LONG, index_of, until, with_cluster};
@@ -79,6 +80,30 @@ fn shutdowns_without_drain_time_make_no_suspects() {
                 cluster.shutdown(0, Duration::ZERO).await;
                 cluster.restart(0).await.unwrap();
             }
+        },
+    );
+}
+
+#[tenure::task]
+async fn visit(cx: &TaskCx, key: String) -> Result<(), TaskError> {
+    let client = cx.client().clone().timeout(LONG);
+    // A host that leaves would serve only the first turns.
+    for _ in 0..20 {
+        client.to::<Sleeper>(key.as_str()).sleep().await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_only_host_serves_its_actors_until_its_tasks_have_ended() {
+    let sleeper = Sleeper::new();
+    with_cluster(
+        |nodes| nodes.nodes(1).task::<visit>().actor(sleeper.clone()),
+        async |mut cluster| {
+            cluster.client(0).timeout(LONG).submit::<visit>("a".to_owned()).await.unwrap();
+            sleeper.has_begun(1).await;
+            tokio::join!(cluster.shutdown(0, LONG), async { sleeper.gate.close() });
+            assert_eq!(sleeper.begun.load(Ordering::SeqCst), 20);
         },
     );
 }
