@@ -172,6 +172,44 @@ fn an_attempt_beyond_its_time_limit_has_failed_when_its_worker_leaves() {
 }
 
 #[test]
+fn retries_permits_and_followers_wait_while_heartbeats_list_an_attempt_as_stopping() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let keyed = NewTask { one_per: Some("k".into()), ..job() };
+    let late = cluster.submit(NewTask { timeout_ms: Some(1_000), backoff_ms: Some(1), ..job() });
+    let cancelled = cluster.submit(keyed.clone());
+    let next = cluster.submit(keyed);
+    let follower = cluster.submit(NewTask { after: vec![cancelled.clone()], any_end: true, ..job() });
+    let grants = || [&late, &next, &follower].map(|task| cluster.count(task, TaskEventKind::Assigned));
+
+    let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "slots": 8, "ttl_ms": 4_000 }));
+    assert_eq!(registered["knows_stopping"], true);
+    let worker = registered["worker"].as_str().expect("it has an id");
+    let send = |verb: &str, body: Value| post(&cluster, &format!("/v1/workers/{worker}/{verb}"), &body);
+    let fetch = |count: usize| {
+        let mut fences = Vec::new();
+        cluster.until("the worker has its attempts", || {
+            fences.extend(send("poll", json!({ "wait_ms": 1_000 }))["tasks"][0]["fence"].as_u64());
+            fences.len() == count
+        });
+        fences
+    };
+    send("heartbeat", json!({ "wait_ms": 0 }));
+    let held = fetch(2);
+    assert!(ask(&cluster, &["task", "cancel", &cancelled]).status.success());
+    cluster.until("both must stop", || send("heartbeat", json!({ "held": held, "wait_ms": 0 }))["stop"] == json!(held));
+    // These heartbeats take three leases.
+    for _ in 0..24 {
+        assert_eq!(send("heartbeat", json!({ "held": held, "stopping": held, "wait_ms": 500 }))["stop"], json!([]));
+    }
+    assert_eq!(grants(), [1, 0, 0]);
+    for fence in held {
+        send("release", json!({ "fence": fence, "message": "it has stopped" }));
+    }
+    fetch(3);
+    cluster.until("each has its turn", || matches!(grants(), [2.., 1.., 1..]));
+}
+
+#[test]
 fn an_attempt_that_is_handed_back_uses_up_no_retry() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let registered = post(&cluster, "/v1/workers", &json!({ "kinds": ["job"], "ttl_ms": 300_000 }));

@@ -28,6 +28,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
+use protocol::sorting::CollectTree as _;
 use protocol::state::{Resources, TokenHash, WorkerOffer};
 use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan, OutsideInput, Unreported};
 use protocol::{Fence, NodeId};
@@ -125,9 +126,12 @@ impl HttpWorkers {
     }
 
     /// Returns those of a worker's attempts that must stop, as soon as there are any or the wait has expired.
-    pub(crate) async fn stopped(&self, id: &str, held: &[Fence], wait: Duration) -> Vec<Fence> {
-        self.note_heartbeat(id, held);
-        let own: Vec<_> = held.iter().map(|&fence| (fence, self.held(id, fence))).collect();
+    /// Leaves out those that the worker is already `stopping`.
+    pub(crate) async fn stopped(&self, id: &str, held: &[Fence], stopping: &[Fence], wait: Duration) -> Vec<Fence> {
+        let stopping = stopping.iter().copied().collect_tree::<BTreeSet<_>>();
+        self.note_heartbeat(id, held, &stopping);
+        let running = held.iter().filter(|&fence| !stopping.contains(fence));
+        let own: Vec<_> = running.map(|&fence| (fence, self.held(id, fence))).collect();
         let ended = |own: &[(Fence, Option<Outside>)]| -> Vec<Fence> {
             let has_ended = |held: &Option<Outside>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
             own.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
@@ -141,16 +145,19 @@ impl HttpWorkers {
         ended(&own)
     }
 
-    /// Notes which attempts a worker knows to be stopped: those that it has named before, and no longer names.
-    fn note_heartbeat(&self, id: &str, held: &[Fence]) {
+    /// Notes which attempts a worker is still stopping, and which it has stopped: those that it no longer names.
+    fn note_heartbeat(&self, id: &str, held: &[Fence], stopping: &BTreeSet<Fence>) {
         let mut table = self.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.has_heartbeats = true;
         let owner = worker.address();
-        let stopping = table.attempts.of(owner).filter(|one| one.handout.has_begun() && one.attempt.cx.is_cancelled());
-        stopping
-            .filter(|one| one.runs_at(id) && !held.contains(&one.fence()))
-            .for_each(|one| one.pace.is_told.cancel());
+        for one in table.attempts.of(owner).filter(|one| one.attempt.cx.is_cancelled() && one.runs_at(id)) {
+            if stopping.contains(&one.fence()) {
+                one.pace.still_runs.notify_one();
+            } else if one.handout.has_begun() && !held.contains(&one.fence()) {
+                one.pace.is_told.cancel();
+            }
+        }
     }
 
     /// Returns true if an attempt waits for a worker or for its result.

@@ -215,6 +215,9 @@ pub struct RegisteredWorker {
     /// True if its polls may have `prefetch`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_prefetch: bool,
+    /// True if its heartbeats may have `stopping`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_stopping: bool,
     /// Time for which the worker may be silent.
     pub ttl_ms: u64,
     /// The id of the node.
@@ -389,7 +392,11 @@ words! {
 pub struct WorkerHeartbeat {
     /// The fences of all attempts that the worker has.
     pub held: Vec<u64>,
-    /// Time to wait until one of them must stop. It is at most half of the worker's `ttl_ms`.
+    /// The fences of those in `held` that were told to stop, and still run. They count as stopping for one more lease, and
+    /// are left out of `stop`. Send it only if the registration had `knows_stopping`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stopping: Vec<u64>,
+    /// Time to wait until an attempt must stop. It is at most half of the worker's `ttl_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
     /// The progress of the attempts that report any.

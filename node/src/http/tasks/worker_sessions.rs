@@ -111,6 +111,7 @@ async fn register(
         id,
         knows_parents,
         knows_prefetch: gets_session,
+        knows_stopping: gets_session,
         ttl_ms: millis(ttl),
         node,
         knows_retries: true,

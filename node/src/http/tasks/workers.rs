@@ -95,7 +95,7 @@ async fn heartbeat(
     body: Body<WorkerHeartbeat>,
 ) -> Answer<WorkerOrders> {
     let body = body::counted(body, &shapes::HELD)?;
-    let WorkerHeartbeat { held, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
+    let WorkerHeartbeat { held, stopping, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     for now in progress {
@@ -103,9 +103,9 @@ async fn heartbeat(
             attempt.cx.report_progress(TaskProgress::new(now.fraction, now.text));
         }
     }
-    let held = fences(held);
+    let (held, stopping) = (fences(held), fences(stopping));
     let stop = tokio::select! {
-        stop = workers.stopped(&id, &held, wait_of(wait_ms, ttl)) => stop,
+        stop = workers.stopped(&id, &held, &stopping, wait_of(wait_ms, ttl)) => stop,
         () = state.stopping.cancelled() => Vec::new(),
     };
     if !stop.is_empty() {

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop.
+//! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop, or
+//!   while its heartbeats list the attempt as `stopping`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use sdk::handler::lost_attempt::{LostAttempt, past_of};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
-use tokio::sync::{SetOnce, oneshot};
+use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{HttpWorkers, Relayed, Worker};
@@ -49,6 +50,8 @@ pub(crate) struct Pace {
     pub(crate) began: SetOnce<Duration>,
     /// Cancelled when the program knows that the attempt must stop, or cannot be told.
     pub(crate) is_told: CancellationToken,
+    /// Notified at each heartbeat that lists the attempt as `stopping`. That delays `is_told`.
+    pub(super) still_runs: Notify,
 }
 
 /// The handler of one attempt.
@@ -185,8 +188,8 @@ impl Relay {
         if !self.pace.began.initialized() {
             return;
         }
-        // Within one lease, the program either reads the order to stop, or stops everything.
-        tokio::time::sleep(lease.unwrap_or_default()).await;
+        // Within one lease, the program either reads the order to stop, or stops everything. It may ask for more time.
+        while tokio::time::timeout(lease.unwrap_or_default(), self.pace.still_runs.notified()).await.is_ok() {}
         self.pace.is_told.cancel();
         std::future::pending().await
     }

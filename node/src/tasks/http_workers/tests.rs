@@ -179,7 +179,7 @@ async fn a_repeated_poll_gets_its_attempt_again_until_that_has_begun() {
     for _ in 0..2 {
         assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), LONG).await, [Fence(1)]);
     }
-    assert_eq!(fixture.workers.stopped(&id, &[Fence(1)], Duration::ZERO).await, []);
+    assert_eq!(fixture.workers.stopped(&id, &[Fence(1)], &[], Duration::ZERO).await, []);
     assert_eq!(fixture.poll(&id, Some(&[]), Some("a"), Duration::ZERO).await, []);
     assert!(attempt.await.unwrap().unwrap_err().message().contains("has dropped the attempt"));
     assert_eq!(fixture.lost(), [], "it counts as a failure");
@@ -304,10 +304,11 @@ async fn a_worker_learns_that_an_attempt_must_stop() {
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     let held = fixture.fetch(&id, &[]).await;
-    assert_eq!(fixture.workers.stopped(&id, &held, Duration::ZERO).await, []);
+    assert_eq!(fixture.workers.stopped(&id, &held, &[], Duration::ZERO).await, []);
     cancel.cancel();
-    assert_eq!(fixture.workers.stopped(&id, &held, LONG).await, held);
-    assert_eq!(fixture.workers.stopped(&id, &[Fence(9)], LONG).await, [Fence(9)], "it never had this one");
+    assert_eq!(fixture.workers.stopped(&id, &held, &[], LONG).await, held);
+    assert_eq!(fixture.workers.stopped(&id, &[Fence(9)], &[], LONG).await, [Fence(9)], "it never had this one");
+    assert!(fixture.workers.stopped(&id, &held, &held, LONG).now_or_never().is_none(), "it knows of this stop");
     attempt.abort();
 }
 

@@ -222,6 +222,7 @@ impl Link {
             let asked = Instant::now();
             let body = WorkerHeartbeat {
                 held: running.unstopped(),
+                stopping: Vec::new(),
                 wait_ms: Some(millis(wait)),
                 progress: running.progress(),
             };

@@ -48,8 +48,13 @@ pub(crate) const WORKER: Shape = Object(&[
 ]);
 
 /// A poll or a heartbeat of a worker.
-pub(crate) const HELD: Shape =
-    Object(&[("held", ATTEMPTS), ("waiting", ATTEMPTS), ("parents", ATTEMPTS), ("progress", ATTEMPTS)]);
+pub(crate) const HELD: Shape = Object(&[
+    ("held", ATTEMPTS),
+    ("waiting", ATTEMPTS),
+    ("parents", ATTEMPTS),
+    ("stopping", ATTEMPTS),
+    ("progress", ATTEMPTS),
+]);
 
 pub(crate) const RESULTS: Shape = Object(&[("results", List(Count::new(TASKS_MAX, "results", TooLarge), &Plain))]);
 
