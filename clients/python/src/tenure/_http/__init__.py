@@ -1,5 +1,5 @@
 """HTTP requests to a cluster."""
 
-from .transport import Hangup, HungUp, Reply, Transport, escape, may_pass, with_query
+from .transport import Hangup, HungUp, Reply, Transport, escape, may_be_starting, may_pass, with_query
 
-__all__ = ["Hangup", "HungUp", "Reply", "Transport", "escape", "may_pass", "with_query"]
+__all__ = ["Hangup", "HungUp", "Reply", "Transport", "escape", "may_be_starting", "may_pass", "with_query"]

@@ -422,8 +422,13 @@ def may_pass(error: Exception) -> bool:
     return isinstance(error, Unavailable) or (isinstance(error, TenureError) and error.code == "internal")
 
 
+def may_be_starting(error: TenureError) -> bool:
+    """Return true if an error may pass, and has no known cause such as a refused certificate."""
+    return may_pass(error) and (error.code != "unreachable" or error.hint == _START_HINT)
+
+
 def _silence(nodes: tuple[str, ...], why: Unreached) -> Unavailable:
-    hint = why.hint or "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
+    hint = why.hint or _START_HINT
     return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
 
 
@@ -471,3 +476,6 @@ IDLE_MAX = 30.0
 #: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.
 _WRONG_TIME = (9, 10)
 _UNKNOWN_ISSUER = (2, 7, 19, 20, 21)
+
+#: The hint for a node that does not answer, if no cause is known.
+_START_HINT = "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"
