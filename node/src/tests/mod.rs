@@ -181,6 +181,23 @@ async fn more_handlers_than_slots_can_wait_for_other_tasks() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_with_a_further_parameter_waits_for_newer_code() {
+    let node = single().register(Add).start().await.unwrap();
+    let client = node.client();
+    client.await_newest_version().await.unwrap();
+    let add = |input: &'static str| client.submit_raw("add", input).retries(0);
+    let newer = add("[1, 2, 3]").await.unwrap();
+    for wrong in [add("[1]"), add("[1, 2] 3"), add("[1, 2, 3]").at_most_once()] {
+        assert!(matches!(wrong.await.unwrap().result().await, Err(Error::Task(TaskEnd::Failed(_)))));
+    }
+    let mut task = newer.view().await.unwrap();
+    while task.attempts < 2 {
+        assert!(!task.state.is_final(), "{task:?}");
+        task = newer.wait(Duration::from_millis(50)).await.unwrap();
+    }
+}
+
 /// Starts a node with one running handler. Also returns the number of running handlers.
 async fn busy() -> (Node, Arc<AtomicU32>) {
     let at_work = Arc::new(AtomicU32::new(0));
@@ -227,6 +244,10 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
     let other = client.submit::<Third>(()).key("sum").await.unwrap();
     assert_eq!((other.id(), other.is_fresh()), (sum.id(), false));
     assert!(matches!(other.result().await, Err(Error::Invalid(why)) if why.contains("once key `sum`")));
+
+    assert_eq!(client.task_of::<Add>(sum.id()).result().await, Ok(42));
+    let mistaken = client.task_of::<Countdown>(sum.id()).result().await;
+    assert_eq!(mistaken, Err(Error::Invalid(format!("{} has the kind `add`, not `countdown`", sum.id()))));
 
     let failed = client.submit::<Add>((i64::MAX, 1)).await.unwrap();
     assert_eq!(failed.result().await, Err(Error::Task(TaskEnd::Failed("too large".into()))));

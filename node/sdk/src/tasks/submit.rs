@@ -67,9 +67,16 @@ pub struct Handle<T> {
     client: Client,
     task: TaskId,
     is_fresh: bool,
-    /// The submission, if its key has led to an earlier task.
-    repeated: Option<KeyUse>,
+    expected: Option<Expected>,
     decode: Decode<T>,
+}
+
+/// The kind that a handle expects of a task that it has not created.
+#[derive(Clone, Debug)]
+enum Expected {
+    /// The key of this submission has led to an earlier task.
+    Submitted(KeyUse),
+    Named(&'static str),
 }
 
 pub(crate) type Decode<T> = fn(Bytes) -> Result<T, Error>;
@@ -172,7 +179,15 @@ impl Client {
     /// submitted the task.
     #[must_use]
     pub fn task(&self, task: TaskId) -> Handle<Bytes> {
-        Handle::raw(self.clone(), task)
+        Handle { client: self.clone(), task, is_fresh: false, expected: None, decode: Ok }
+    }
+
+    /// Does the same as [`Self::task`] for a task of this handler, whose output is decoded. If the task has another kind,
+    /// [`Handle::result`] returns an error.
+    #[must_use]
+    pub fn task_of<H: TaskHandler<Output: DeserializeOwned>>(&self, task: TaskId) -> Handle<H::Output> {
+        let expected = Some(Expected::Named(H::NAME));
+        Handle { client: self.clone(), task, is_fresh: false, expected, decode: from_json }
     }
 }
 
@@ -198,7 +213,7 @@ impl<T> Submit<T> {
     }
 
     /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
-    /// its worker handed it back or died.
+    /// its worker handed it back or died. `u32::MAX` retries without limit.
     pub fn retries(self, retries: u32) -> Self {
         self.with(|task| task.choose(|chosen| chosen.retries = Some(retries)))
     }
@@ -427,16 +442,10 @@ impl<T: 'static> IntoFuture for Submit<T> {
                 client,
                 task: first.task,
                 is_fresh: first.fresh,
-                repeated: key.filter(|_| !first.fresh),
+                expected: key.filter(|_| !first.fresh).map(Expected::Submitted),
                 decode,
             })
         })
-    }
-}
-
-impl Handle<Bytes> {
-    fn raw(client: Client, task: TaskId) -> Self {
-        Self { client, task, is_fresh: false, repeated: None, decode: Ok }
     }
 }
 
@@ -458,8 +467,8 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Task`] if the task ended without a result, and at once [`Error::Invalid`] if the key of the submission
-    /// belongs to another kind; see [`Error`]. A missing quorum does not end the wait.
+    /// [`Error::Task`] if the task ended without a result, and at once [`Error::Invalid`] if the key of the submission,
+    /// or the id for [`Client::task_of`], belongs to another kind; see [`Error`]. A missing quorum does not end the wait.
     ///
     /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
     pub async fn result(&self) -> Result<T, Error> {
@@ -467,10 +476,10 @@ impl<T> Handle<T> {
     }
 
     async fn end(&self) -> Result<T, Error> {
-        let mut unchecked = self.repeated.as_ref();
+        let mut unchecked = self.expected.as_ref();
         loop {
             match self.client.wait(self.task, if unchecked.is_some() { Duration::ZERO } else { SLICE }).await {
-                Ok(task) => match unchecked.take().and_then(|key| key.conflict(task.id, &task.kind)) {
+                Ok(task) => match unchecked.take().and_then(|expected| expected.conflict(task.id, &task.kind)) {
                     Some(why) => return Err(Error::Invalid(why)),
                     None if task.state.is_final() => return outcome(task.state).and_then(self.decode),
                     None => {}
@@ -517,6 +526,15 @@ impl<T> Handle<T> {
     /// [`Error::Ended`] if the task has ended already; see [`Error`].
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
+    }
+}
+
+impl Expected {
+    fn conflict(&self, task: TaskId, found: &str) -> Option<String> {
+        match self {
+            Self::Submitted(key) => key.conflict(task, found),
+            Self::Named(kind) => (*kind != found).then(|| format!("{task} has the kind `{found}`, not `{kind}`")),
+        }
     }
 }
 
