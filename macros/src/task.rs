@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The type has braces, so its name stays free for values: `greet(…)` calls the function, and a variable may be called
-//! `greet`.
+//! `greet`. Each parameter with `#[state]` is a field of the type, which `greet::with(…)` fills.
 //!
 //! # Invariants
 //!
@@ -18,7 +18,7 @@ use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
 use syn::parse::Parser as _;
 use syn::spanned::Spanned as _;
-use syn::{Attribute, Error, FnArg, ItemFn, LitStr, PatType, Result, ReturnType, Safety, Signature, Type};
+use syn::{Attribute, Error, FnArg, Ident, ItemFn, LitStr, PatType, Result, ReturnType, Safety, Signature, Type};
 
 /// Returns the code that replaces `#[task(options)]` and `item`.
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
@@ -27,7 +27,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let name = name(options, &function.sig)?;
     let returned = returned(&function.sig)?;
     let parameters = Parameters::of(&function.sig)?;
-    let (input, unpacked, arguments) = (parameters.input(), parameters.unpacked(), parameters.arguments());
+    let (input, unpacked, arguments) = (parameters.input(), parameters.unpacked(), &parameters.arguments);
     let (visibility, ident) = (&function.vis, &function.sig.ident);
     let named = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
     let (docs, conditions) = (function.attrs.iter().filter(named("doc")), function.attrs.iter().filter(named("cfg")));
@@ -39,14 +39,31 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let run = quote_spanned! { ident.span() =>
         async fn run(&self, cx: &::tenure::TaskCx, input: Self::Input) -> ::core::result::Result<Self::Output, ::tenure::TaskError>
     };
+    let (fields, types): (Vec<_>, Vec<_>) = parameters.states.iter().cloned().unzip();
+    // Without `Default`, a task that is registered without its state does not compile.
+    let derives = fields.is_empty().then(|| quote! { #[derive(Clone, Copy, Debug, Default)] });
+    let constructor = (!fields.is_empty()).then(|| {
+        quote! {
+            #(#conditions)*
+            impl #ident {
+                /// Returns the handler with its state, for `register`.
+                #visibility fn with(#(#fields: #types),*) -> Self {
+                    Self { #(#fields),* }
+                }
+            }
+        }
+    });
+    let plain = without_state_attributes(function.clone());
     Ok(quote! {
-        #function
+        #plain
 
         #(#docs)*
         #(#conditions)*
         #[allow(non_camel_case_types, reason = "its name is the function's")]
-        #[derive(Clone, Copy, Debug, Default)]
-        #visibility struct #ident {}
+        #derives
+        #visibility struct #ident { #(#fields: #types),* }
+
+        #constructor
 
         #(#conditions)*
         #[allow(deprecated, reason = "whoever uses the function is told")]
@@ -116,38 +133,61 @@ fn returned(signature: &Signature) -> Result<&Type> {
 }
 
 /// The parameters of the function.
+#[derive(Default)]
 struct Parameters<'a> {
-    takes_context: bool,
     inputs: Vec<&'a Type>,
+    /// The fields of the handler.
+    states: Vec<(Ident, &'a Type)>,
+    /// The arguments of the call.
+    arguments: Vec<TokenStream>,
 }
 
 impl<'a> Parameters<'a> {
     fn of(signature: &'a Signature) -> Result<Self> {
-        let mut parameters = Self { takes_context: false, inputs: Vec::new() };
+        let mut parameters = Self::default();
         for (place, parameter) in signature.inputs.iter().enumerate() {
-            let FnArg::Typed(PatType { ty, .. }) = parameter else {
+            let FnArg::Typed(PatType { attrs, ty, .. }) = parameter else {
                 let why = "a task function cannot take `self`: implement `TaskHandler` for the type instead";
                 return Err(Error::new(parameter.span(), why));
             };
             match &**ty {
+                state if attrs.iter().any(is_state) => parameters.add_state(state)?,
                 Type::Reference(context) if is_context(&context.elem) && context.mutability.is_none() => {
                     if place > 0 {
                         return Err(Error::new(parameter.span(), "the context must come first"));
                     }
-                    parameters.takes_context = true;
+                    parameters.arguments.push(quote! { cx });
                 }
                 Type::Reference(context) if is_context(&context.elem) => {
                     return Err(Error::new(ty.span(), "the context must be `&TaskCx`, not `&mut TaskCx`"));
                 }
                 Type::Reference(_) => {
-                    let why = "an input is read from JSON and must be an owned type: use `String` instead of `&str`";
+                    let why = "an input is read from JSON and must be an owned type: use `String` instead of `&str`; \
+                               mark shared state, such as a pool, with `#[state]`";
                     return Err(Error::new(ty.span(), why));
                 }
                 context if is_context(context) => return Err(Error::new(ty.span(), "the context must be `&TaskCx`")),
-                input => parameters.inputs.push(input),
+                input => parameters.add_input(input),
             }
         }
         Ok(parameters)
+    }
+
+    fn add_input(&mut self, input: &'a Type) {
+        let name = input_name(self.inputs.len());
+        self.arguments.push(quote! { #name });
+        self.inputs.push(input);
+    }
+
+    fn add_state(&mut self, state: &'a Type) -> Result<()> {
+        let shared = match state {
+            Type::Reference(reference) if reference.mutability.is_none() => &*reference.elem,
+            _ => return Err(Error::new(state.span(), "all attempts share the state: write `#[state] pool: &Pool`")),
+        };
+        let field = format_ident!("state_{}", self.states.len());
+        self.arguments.push(quote! { &self.#field });
+        self.states.push((field, shared));
+        Ok(())
     }
 
     /// Returns the type of the input. One parameter is the input itself; several are a tuple.
@@ -160,23 +200,30 @@ impl<'a> Parameters<'a> {
 
     /// Returns a pattern that takes the input apart.
     fn unpacked(&self) -> TokenStream {
-        let names = self.names();
+        let names: Vec<Ident> = (0..self.inputs.len()).map(input_name).collect();
         if let [one] = names.as_slice() {
             quote! { #one }
         } else {
             quote! { (#(#names,)*) }
         }
     }
+}
 
-    /// Returns the arguments of the call.
-    fn arguments(&self) -> Vec<TokenStream> {
-        let context = self.takes_context.then(|| quote! { cx });
-        context.into_iter().chain(self.names().into_iter().map(|name| quote! { #name })).collect()
-    }
+fn input_name(number: usize) -> Ident {
+    format_ident!("input_{number}")
+}
 
-    fn names(&self) -> Vec<syn::Ident> {
-        (0..self.inputs.len()).map(|number| format_ident!("input_{number}")).collect()
+fn without_state_attributes(mut function: ItemFn) -> ItemFn {
+    for parameter in &mut function.sig.inputs {
+        if let FnArg::Typed(parameter) = parameter {
+            parameter.attrs.retain(|attribute| !is_state(attribute));
+        }
     }
+    function
+}
+
+fn is_state(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("state")
 }
 
 fn is_context(ty: &Type) -> bool {
@@ -221,6 +268,15 @@ mod tests {
     }
 
     #[test]
+    fn state_is_a_field_and_no_input() {
+        let text = expanded("", "async fn ship(#[state] a: &Pool, order: u64, #[state] b: &Mail) -> R {}").unwrap();
+        for part in ["fnwith(state_0:Pool,state_1:Mail)", "typeInput=u64;", "(&self.state_0,input_0,&self.state_1)"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(!text.contains("#[state]") && !text.contains("Default"), "{text}");
+    }
+
+    #[test]
     fn a_kind_may_have_another_name_than_its_function() {
         let text = expanded("name = \"photos.resize\"", "async fn resize() -> R { body() }").unwrap();
         assert!(text.contains("NAME:&'staticstr=\"photos.resize\""), "{text}");
@@ -248,6 +304,9 @@ mod tests {
             ("", "async fn greet(name: String, cx: &TaskCx) -> R { body() }", "the context must come first"),
             ("", "async fn greet(cx: tenure::TaskCx) -> R { body() }", "the context must be `&TaskCx`"),
             ("", "async fn greet(cx: &mut TaskCx) -> R { body() }", "not `&mut TaskCx`"),
+            ("", "async fn greet(pool: &Pool) -> R { body() }", "with `#[state]`"),
+            ("", "async fn greet(#[state] pool: Pool) -> R { body() }", "all attempts share the state"),
+            ("", "async fn greet(#[state] pool: &mut Pool) -> R { body() }", "all attempts share the state"),
             ("retries = 5", "async fn greet() -> R { body() }", "client.submit::<greet>(…).retries(…)"),
             ("timeout = \"1s\"", "async fn greet() -> R { body() }", "client.submit::<greet>(…).attempt_timeout(…)"),
             ("nmae = \"x\"", "async fn greet() -> R { body() }", "the only option is `name`"),
