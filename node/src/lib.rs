@@ -101,6 +101,7 @@ mod forms;
 #[doc(hidden)]
 pub mod http;
 mod node;
+mod register;
 mod start_errors;
 mod tasks;
 pub mod testing;
@@ -186,8 +187,11 @@ pub use macros::actor;
 /// [`submit::<repeat>(input)`](Client::submit). Both use the function's name, which the macro also makes the name of a
 /// type. [`TaskCx`] describes the attempt, and [`Handle`] waits for the result.
 ///
-/// Inputs and output are sent as JSON. Their types are owned and implement the traits of `serde`. A handler that has
-/// state or is generic implements [`TaskHandler`] itself.
+/// Inputs and output are sent as JSON. Their types are owned and implement the traits of `serde`. The error is a
+/// [`TaskError`], one of `anyhow`, a boxed error or any other error type. A generic handler implements [`TaskHandler`] itself.
+///
+/// A parameter such as `#[state] pool: &Pool` is no input, but a value that all attempts share. Nodes run such a task after
+/// [`register(repeat::with(pool))`](Builder::register).
 pub use macros::task;
 pub use protocol::access::{Access, ClientRole};
 pub use protocol::events::{ClusterEvent, EventId, EventPage};
@@ -241,6 +245,7 @@ pub use self::node::Node;
 pub use self::node::builder::Builder;
 #[doc(hidden)]
 pub use self::node::builder::SNAPSHOT_EVERY_MIN;
+pub use self::register::Register;
 #[doc(inline)]
 pub use self::tasks::builtin;
 pub use self::zookeeper::ZooKeeperPort;

@@ -81,7 +81,7 @@ impl Registry {
 }
 
 /// Logs a warning, or prints it if the application has set up no log.
-fn warn(text: &str) {
+pub(crate) fn warn(text: &str) {
     if tracing::dispatcher::get_default(|log| log.is::<tracing::subscriber::NoSubscriber>()) {
         let _ = writeln!(std::io::stderr(), "warning: {text}");
     } else {

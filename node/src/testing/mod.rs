@@ -10,6 +10,7 @@
 //! * After a restart, a killed node has exactly the data that was durable.
 
 mod history;
+mod missing_kinds;
 mod recorder;
 
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use actors::links::memory::Hub;
 use actors::{Clock, Frozen, HistorySettings, NodeRuntime, Settings, Storage, Transport};
 use api::diagnostic::{Code, Diagnostic};
 pub use history::History;
+use missing_kinds::MissingKinds;
 use protocol::effects::Role;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::{Resources, WorkerOffer};
@@ -32,17 +34,17 @@ use sdk::actors::{DurableActor, durable};
 use sdk::client::Client;
 use sdk::error::{Error, StartError};
 use sdk::handler::gpus;
-use sdk::handler::task::TaskHandler;
+use sdk::handler::task::{RawHandler, TaskHandler};
 use sdk::start;
 use tempfile::TempDir;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::node::{Local, builder};
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
 use crate::tasks::registry::Registry;
 
-/// A cluster in this process. Its nodes are numbered from zero.
+/// A cluster in this process. Its nodes are numbered from zero. It warns of waiting tasks that have no handler.
 ///
 /// ```
 /// # use tenure::prelude::*;
@@ -63,6 +65,7 @@ pub struct TestCluster {
     members: Vec<Member>,
     folder: TempDir,
     recorder: Arc<Recorder>,
+    missing_kinds: MissingKinds,
 }
 
 /// The settings of a test cluster.
@@ -91,6 +94,8 @@ struct Member {
     node: NodeId,
     clock: Clock,
     client: Client,
+    /// The watch for missing kinds. The set ends it when the member is dropped.
+    watch: JoinSet<()>,
 }
 
 enum State {
@@ -145,6 +150,7 @@ impl TestCluster {
         let member = &mut self.members[index];
         self.hub.kill(member.node);
         member.hosts = Hosts::default();
+        member.watch.abort_all();
         let state = std::mem::replace(&mut member.state, State::Down(None));
         let ended = match state {
             State::Up(node_runtime) | State::Paused { node_runtime, .. } => {
@@ -316,7 +322,9 @@ impl TestCluster {
         let client = Client::new(Arc::new(Recorded::new(Local::of(&node_runtime), index, &self.recorder)), *profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         let hosts = Hosts::start(&client, &name, hosted.clone());
-        Ok(Member { hosts, node: node_runtime.node(), clock, client, state: State::Up(node_runtime) })
+        let mut watch = JoinSet::new();
+        watch.spawn(self.missing_kinds.clone().watch(client.clone()));
+        Ok(Member { hosts, node: node_runtime.node(), clock, client, watch, state: State::Up(node_runtime) })
     }
 }
 
@@ -360,6 +368,12 @@ impl Builder {
         self
     }
 
+    /// Runs tasks of this kind, whose input and output are bytes, on every node.
+    pub fn register_raw(mut self, kind: impl Into<String>, handler: impl RawHandler) -> Self {
+        self.handlers.register_raw(kind.into(), handler);
+        self
+    }
+
     /// Hosts durable actors of this kind on every node.
     pub fn actor<A: DurableActor>(mut self, actor: A) -> Self {
         self.hosted.push(durable(actor));
@@ -391,7 +405,8 @@ impl Builder {
         Hosted::check(&self.hosted).map_err(StartError::new)?;
         let folder = tempfile::tempdir().map_err(start_errors::thread)?;
         let (hub, members, recorder) = (Hub::new(), Vec::new(), Arc::default());
-        let mut cluster = TestCluster { settings: self, hub, members, folder, recorder };
+        let missing_kinds = MissingKinds::new(&self.handlers);
+        let mut cluster = TestCluster { settings: self, hub, members, folder, recorder, missing_kinds };
         for index in 0..cluster.settings.nodes {
             let member = cluster.member(index).await?;
             cluster.members.push(member);

@@ -43,6 +43,18 @@ impl TaskHandler for Quick {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_kind_without_a_handler_is_found_once() {
+    let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
+    let (client, missing) = (cluster.client(0), MissingKinds::new(&cluster.settings.handlers));
+    client.await_newest_version().await.unwrap();
+    client.submit::<Quick>(()).needs("zone", "none").await.unwrap();
+    client.submit_raw("fax", "").await.unwrap();
+    let found: Vec<String> = missing.find_new(&client).await.into_iter().map(|view| view.kind).collect();
+    assert_eq!(found, ["fax"]);
+    assert!(missing.find_new(&client).await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_longest_duration_means_for_ever_or_is_refused() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
     let (endless, client) = (Duration::MAX, cluster.client(0).timeout(Duration::MAX));

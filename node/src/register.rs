@@ -1,0 +1,105 @@
+//! The settings that the builders of a node and of a test cluster have in common.
+
+use sdk::actors::DurableActor;
+#[cfg(feature = "ractor-0-16")]
+use sdk::actors::singleton;
+use sdk::handler::task::{RawHandler, TaskHandler};
+
+use crate::node::builder::Builder;
+use crate::testing;
+
+/// A builder that takes handlers. With it, one list serves an application and its tests.
+///
+/// ```
+/// # use tenure::prelude::*;
+/// # #[task] async fn mail() -> Result<(), TaskError> { Ok(()) }
+/// fn shop<B: tenure::Register>(builder: B) -> B {
+///     builder.task::<mail>().slots(8)
+/// }
+///
+/// let node = shop(Node::builder("shop"));
+/// let cluster = shop(tenure::testing::TestCluster::builder());
+/// ```
+pub trait Register: sealed::Sealed {
+    /// Runs tasks of this kind. See [`Builder::task`].
+    #[must_use]
+    fn task<H: TaskHandler + Default>(self) -> Self;
+
+    /// Runs tasks of this handler's kind. See [`Builder::register`].
+    #[must_use]
+    fn register<H: TaskHandler>(self, handler: H) -> Self;
+
+    /// Runs tasks whose input and output are bytes. See [`Builder::register_raw`].
+    #[must_use]
+    fn register_raw(self, kind: impl Into<String>, handler: impl RawHandler) -> Self;
+
+    /// Hosts durable actors of this kind. See [`Builder::actor`].
+    #[must_use]
+    fn actor<A: DurableActor>(self, actor: A) -> Self;
+
+    /// Offers to run a ractor actor that exists once in the cluster. See [`Builder::singleton`].
+    #[cfg(feature = "ractor-0-16")]
+    #[must_use]
+    fn singleton<A: singleton::ractor::Actor>(
+        self,
+        name: &str,
+        make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self;
+
+    /// Sets the number of attempts that a node runs at once. See [`Builder::slots`].
+    #[must_use]
+    fn slots(self, slots: u32) -> Self;
+
+    /// Offers an amount of a resource. See [`Builder::resource`].
+    #[must_use]
+    fn resource(self, name: &str, amount: u64) -> Self;
+}
+
+mod sealed {
+    pub trait Sealed: Sized {}
+}
+
+/// Implements the trait by the builder's own methods, which take precedence in a call.
+macro_rules! delegate {
+    ($builder:ty) => {
+        impl sealed::Sealed for $builder {}
+
+        impl Register for $builder {
+            fn task<H: TaskHandler + Default>(self) -> Self {
+                self.task::<H>()
+            }
+
+            fn register<H: TaskHandler>(self, handler: H) -> Self {
+                self.register(handler)
+            }
+
+            fn register_raw(self, kind: impl Into<String>, handler: impl RawHandler) -> Self {
+                self.register_raw(kind, handler)
+            }
+
+            fn actor<A: DurableActor>(self, actor: A) -> Self {
+                self.actor(actor)
+            }
+
+            #[cfg(feature = "ractor-0-16")]
+            fn singleton<A: singleton::ractor::Actor>(
+                self,
+                name: &str,
+                make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+            ) -> Self {
+                self.singleton(name, make)
+            }
+
+            fn slots(self, slots: u32) -> Self {
+                self.slots(slots)
+            }
+
+            fn resource(self, name: &str, amount: u64) -> Self {
+                self.resource(name, amount)
+            }
+        }
+    };
+}
+
+delegate!(Builder);
+delegate!(testing::Builder);

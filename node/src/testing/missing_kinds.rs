@@ -1,0 +1,44 @@
+//! The warning about tasks that no node of a test cluster can run. Without it, their test hangs and shows no reason.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use protocol::state::KindView;
+use sdk::client::Client;
+
+use crate::tasks::registry::{Registry, warn};
+
+/// The watch for kinds without a handler. Each node has a clone, because a test may stop any of them.
+#[derive(Clone)]
+pub(super) struct MissingKinds {
+    /// The kinds that have a handler, or have had their warning.
+    known: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl MissingKinds {
+    pub(super) fn new(handlers: &Registry) -> Self {
+        Self { known: Arc::new(Mutex::new(handlers.by_kind().keys().cloned().collect())) }
+    }
+
+    /// Warns once of each such kind, until the future is dropped.
+    pub(super) async fn watch(self, client: Client) {
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            for KindView { kind, .. } in self.find_new(&client).await {
+                warn(&format!("tasks of the kind `{kind}` wait for a handler; give one to `TestCluster::builder()`"));
+            }
+        }
+    }
+
+    pub(super) async fn find_new(&self, client: &Client) -> Vec<KindView> {
+        let mut kinds = client.kinds(None, KINDS_MAX).await.unwrap_or_default();
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        kinds.retain(|view| view.pending > 0 && known.insert(view.kind.clone()));
+        kinds
+    }
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+const KINDS_MAX: u32 = 1_000;
