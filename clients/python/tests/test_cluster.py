@@ -425,6 +425,7 @@ class Workers(Cluster):
         self.until(lambda: not cluster.workers)
         assert cluster.tasks[second.id]["attempts"] == 0
 
+    @mock.patch("tenure._worker.supervisor.FIRST_NODE_TIMEOUT", 0.0)
     def test_a_worker_without_a_cluster_says_so(self) -> None:
         cluster, _ = self.start()
         cluster.kill(cluster.nodes[0])
