@@ -1,5 +1,6 @@
 //! Tests of the sessions of outside workers: their list, their moves, and the ends of their attempts.
 
+use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use api::client::{Cluster, Request};
@@ -261,4 +262,18 @@ fn an_attached_task_ends_with_its_session_after_its_worker_has_moved() {
     assert!(ask(&cluster, &["session", "end", &session]).status.success());
     let ended = cluster.ended(&task);
     assert_eq!((ended.state, ended.attempts), (TaskState::Cancelled, 1));
+}
+
+#[test]
+fn a_worker_waits_for_its_first_node() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let node = cluster.processes.https().remove(0);
+    cluster.processes.kill(0);
+    let mut worker = command(&["--node", &node, "worker", "exec", "job", "--", "true"], cluster.processes.folder());
+    let mut worker = Running(worker.stderr(Stdio::piped()).spawn().expect("the binary is there"));
+    let mut notes = BufReader::new(worker.0.stderr.take().expect("it is piped")).lines();
+    assert!(notes.any(|note| note.expect("it is text").contains("no node answers")));
+    cluster.processes.restart(0).expect("it has started before");
+    cluster.ready();
+    assert_eq!(cluster.ended(&cluster.submit(job())).state, TaskState::Done);
 }

@@ -80,10 +80,10 @@ impl Cluster {
             }
             let gets_more_time =
                 unreached.iter().any(|(_, why)| why.is_far) && !self.is_far.swap(true, Ordering::Relaxed);
-            let is_hopeless =
-                !gets_more_time && unreached.iter().filter(|(_, why)| why.is_lasting()).count() == self.nodes.len();
+            let is_hopeless = !gets_more_time
+                && unreached.iter().filter(|(_, why)| (self.gives_up_at)(why)).count() == self.nodes.len();
             let pause = backoff(round);
-            let is_over = (is_hopeless && !self.is_patient) || begin.elapsed() + pause >= self.timeout;
+            let is_over = is_hopeless || begin.elapsed() + pause >= self.timeout;
             if !is_over {
                 tokio::time::sleep(pause).await;
             }
@@ -206,7 +206,9 @@ mod tests {
     async fn https_without_an_authority_says_how_to_name_one() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let node = format!("https://{}", listener.local_addr().unwrap());
-        let error = Cluster::new([node]).get::<Value>("/v1/status").await.unwrap_err();
+        let cluster = Cluster::new([node]).timeout(Duration::from_secs(3_600)).awaiting_start();
+        let answer = tokio::time::timeout(Duration::from_secs(60), cluster.get::<Value>("/v1/status")).await;
+        let error = answer.expect("waiting cannot help").unwrap_err();
         assert!(error.hint.unwrap().contains("--context"));
     }
 

@@ -37,6 +37,7 @@ pub use calls::Pages;
 use connector::Connector;
 pub use credentials::Credentials;
 pub use download::Download;
+use exchange::Unreached;
 use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -68,7 +69,8 @@ pub struct Cluster {
     timeout: Duration,
     /// True if the timeout also ends a transfer that makes progress.
     is_strict: bool,
-    is_patient: bool,
+    /// Returns true for the failures that end a request before its timeout, if each node has one.
+    gives_up_at: fn(&Unreached) -> bool,
     is_stale: bool,
     silence: Option<Silence>,
     span: Option<Span>,
@@ -107,7 +109,7 @@ impl Cluster {
             local: None,
             timeout: Duration::from_secs(10),
             is_strict: false,
-            is_patient: false,
+            gives_up_at: Unreached::is_lasting,
             is_stale: false,
             silence: None,
             span: None,
@@ -186,7 +188,14 @@ impl Cluster {
     /// Keeps trying until the timeout, even if every address refuses. For clusters that are expected to come back.
     #[must_use]
     pub fn patient(mut self) -> Self {
-        self.is_patient = true;
+        self.gives_up_at = |_| false;
+        self
+    }
+
+    /// Does the same for nodes that may be starting. A wrong setting, such as a refused certificate, fails at once.
+    #[must_use]
+    pub fn awaiting_start(mut self) -> Self {
+        self.gives_up_at = |why| why.remedy.is_some();
         self
     }
 

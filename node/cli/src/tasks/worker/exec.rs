@@ -83,7 +83,7 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
     let mut is_known = false;
     loop {
         let link = tokio::select! {
-            link = Link::open(&cluster, &new, &frame.output) => link,
+            link = Link::open(&cluster, &new, frame.timeout.unwrap_or(START_TIMEOUT), &frame.output) => link,
             _ = interrupts.next() => return Ok(Exit::OK),
         };
         match link {
@@ -246,3 +246,6 @@ const TAKES_CHILDREN: &str = "a running task waits for other tasks, so children 
 
 const TAKES_NO_CHILDREN: &str =
     "a running task waits for other tasks; start another worker for them, or hand it back with a second signal";
+
+/// Time for which a registration waits for a node, unless `--timeout` is set.
+const START_TIMEOUT: Duration = Duration::from_secs(60);

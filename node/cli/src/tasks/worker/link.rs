@@ -59,9 +59,16 @@ struct Place {
 }
 
 impl Link {
-    /// Registers at any node.
-    pub(super) async fn open(cluster: &Cluster, new: &NewWorker, output: &Output) -> Result<Self, Diagnostic> {
-        let anywhere = cluster.clone().beginning_at(RandomState::new().hash_one(()) as usize);
+    /// Registers at any node, and waits for one that is still starting.
+    pub(super) async fn open(
+        cluster: &Cluster,
+        new: &NewWorker,
+        wait: Duration,
+        output: &Output,
+    ) -> Result<Self, Diagnostic> {
+        let notes = output.clone();
+        let waiting = cluster.clone().timeout(wait).awaiting_start().noting(move |note| notes.note(note));
+        let anywhere = waiting.beginning_at(RandomState::new().hash_one(()) as usize);
         let has_resources = !new.resources.is_empty() || !new.gpu_ids.is_empty();
         // If the answer is lost, the node removes the silent worker after its time to live.
         let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
@@ -381,7 +388,7 @@ mod tests {
             }
             told.send(())
         });
-        let link = Link::open(&cluster, &NewWorker::default(), &output).await.unwrap();
+        let link = Link::open(&cluster, &NewWorker::default(), cluster.call_timeout(), &output).await.unwrap();
         let running = Running::default();
         let resources = [("cpus".to_owned(), 1)].into();
         running.add(&PolledTask { fence: 7, resources, ..PolledTask::default() }, Duration::ZERO);
