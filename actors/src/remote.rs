@@ -1,7 +1,8 @@
-//! A client in a process without a node. It connects to all nodes that it was given.
+//! A client in a process without a node. It connects to all nodes that it was given, and follows their names.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use protocol::sorting::OrderBy as _;
@@ -18,15 +19,15 @@ use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
 use crate::outbound::{Outbound, Routes};
 use crate::supervisor::{Stopping, Supervisor};
-use crate::{clock, inbound};
+use crate::{clock, inbound, join_names};
 
 /// Settings of an outside client.
 #[derive(Clone, Debug)]
 pub struct RemoteSettings {
     /// The cluster's name.
     pub cluster: String,
-    /// The addresses at which nodes listen for links.
-    pub nodes: Vec<SocketAddr>,
+    /// Each `host:port` at which a node listens for links, with the addresses that are known for it.
+    pub nodes: BTreeMap<String, Vec<SocketAddr>>,
     /// The timers of the cluster.
     pub profile: Profile,
     /// The keys that encrypt all connections, if the nodes have a secret.
@@ -145,11 +146,11 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     outbound.connect(Routes { election: None, master: None, worker: None, client: client.mailbox.clone() });
     let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
+    Targets::start(Arc::clone(&links), settings.nodes);
     // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it
     // renews no sessions whose answers it cannot hear.
     let parent = supervisor.clone();
     tokio::spawn(async move { parent.stop(Some(fatal.raised().await)) });
-    links.set_targets(settings.nodes.into_iter().map(|addr| Target { addr, node: None }).collect());
     Ok(Inside { parts: Parts { outbound, client, refusal }, links, supervisor })
 }
 
@@ -159,5 +160,63 @@ async fn end(inside: Inside) {
     let _ = inside.supervisor.stop_and_wait(None, Some(Duration::from_secs(2))).await;
 }
 
+/// The addresses that the client dials, by name.
+struct Targets {
+    links: Arc<dyn Links>,
+    names: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
+}
+
+impl Targets {
+    /// Dials the known addresses, and follows the names until the runtime ends. A slow lookup delays no other name.
+    fn start(links: Arc<dyn Links>, names: BTreeMap<String, Vec<SocketAddr>>) {
+        let targets = Arc::new(Self { links, names: Mutex::new(names) });
+        targets.dial();
+        for name in targets.names().keys() {
+            tokio::spawn(Arc::clone(&targets).follow(name.clone()));
+        }
+    }
+
+    /// Looks a name up again while none of its addresses has a link. A failed lookup keeps the addresses.
+    async fn follow(self: Arc<Self>, name: String) {
+        loop {
+            tokio::time::sleep(LOOK_UP_AGAIN).await;
+            let is_linked = self.links.peers().iter().any(|peer| self.names()[&name].contains(&peer.addr));
+            if !is_linked && let Ok(found) = join_names::look_up(name.clone(), || {}).await {
+                self.names().insert(name.clone(), found);
+                self.dial();
+            }
+        }
+    }
+
+    fn dial(&self) {
+        self.links.set_targets(self.names().values().flatten().map(|&addr| Target { addr, node: None }).collect());
+    }
+
+    fn names(&self) -> MutexGuard<'_, BTreeMap<String, Vec<SocketAddr>>> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Pause between two lookups of a name without a link.
+const LOOK_UP_AGAIN: Duration = Duration::from_secs(2);
+
 /// Time to send the end of the session. If that is too short, the session expires instead.
 const GOODBYE: Duration = Duration::from_millis(20);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::links::memory::Hub;
+    use crate::links::tests::{identity, up};
+
+    #[tokio::test]
+    async fn a_name_with_an_old_address_or_none_is_looked_up_again() {
+        let hub = Hub::new();
+        let [(client, _inbox), mut moved, mut new] = [1, 2, 3].map(|node| hub.join(identity(node), None));
+        let old = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
+        let names = [(moved.0.address().to_string(), vec![old]), (new.0.address().to_string(), Vec::new())];
+        Targets::start(Arc::new(client), names.into());
+        up(&mut moved.1).await;
+        up(&mut new.1).await;
+    }
+}

@@ -322,4 +322,4 @@ pub enum SendError {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

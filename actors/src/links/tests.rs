@@ -10,7 +10,7 @@ use protocol::{ClusterId, Incarnation, LogId, NodeId, wire};
 use super::memory::{Hub, MemoryLinks};
 use super::*;
 
-pub(super) fn identity(node: u64) -> Identity {
+pub(crate) fn identity(node: u64) -> Identity {
     Identity {
         cluster_name: "photos".into(),
         cluster: ClusterId::NONE,
@@ -47,7 +47,7 @@ pub(super) async fn until<T>(inbox: &mut Inbox, mut pick: impl FnMut(LinkEvent) 
     }
 }
 
-pub(super) async fn up(inbox: &mut Inbox) -> Peer {
+pub(crate) async fn up(inbox: &mut Inbox) -> Peer {
     until(inbox, |event| if let LinkEvent::Up(peer) = event { Some(peer) } else { None }).await
 }
 

@@ -1,5 +1,6 @@
 //! Client connections from processes that are not nodes.
 
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,11 +56,12 @@ impl Client {
     /// Connects a process that is not a node to a cluster. `nodes` are the `listen` addresses of nodes, not their HTTP
     /// addresses.
     ///
-    /// The function returns before a connection exists. The first call waits for one, within its timeout.
+    /// The function returns before a connection exists. The first call waits for one, within its timeout. A host name is
+    /// looked up again while the client has no connection to it, so a node may come back at another address.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if an address is invalid or the operating system refuses a resource.
+    /// [`StartError`] if an address is invalid, if no host name resolves, or if the operating system refuses a resource.
     pub async fn connect<A: Into<String>>(
         cluster: impl Into<String>,
         nodes: impl IntoIterator<Item = A>,
@@ -173,17 +175,39 @@ impl Outside {
     }
 }
 
-fn resolve(nodes: &[String]) -> Result<Vec<SocketAddr>, Diagnostic> {
-    let mut found = Vec::new();
+/// Returns the addresses of each node. One name that resolves is enough, because a stopped container may have no name.
+fn resolve(nodes: &[String]) -> Result<BTreeMap<String, Vec<SocketAddr>>, Diagnostic> {
+    let mut found = BTreeMap::new();
+    let mut failure = Diagnostic::new(Code::Config, "a client needs the address of at least one node");
     for node in nodes {
         let unusable = |why: String| {
             Diagnostic::new(Code::Config, format!("the address `{node}` cannot be used: {why}")).hint(WRITE_ADDRESS)
         };
         api::address::check(node).map_err(unusable)?;
-        found.extend(node.to_socket_addrs().map_err(|error| unusable(error.to_string()))?);
+        let addresses: &mut Vec<SocketAddr> = found.entry(node.clone()).or_default();
+        match node.to_socket_addrs() {
+            Ok(resolved) => addresses.extend(resolved),
+            Err(error) => {
+                tracing::warn!(%node, %error, "the name of a node cannot be looked up");
+                failure = unusable(error.to_string());
+            }
+        }
     }
-    if found.is_empty() {
-        return Err(Diagnostic::new(Code::Config, "a client needs the address of at least one node"));
+    if found.values().all(Vec::is_empty) { Err(failure) } else { Ok(found) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_name_must_resolve_and_all_must_be_valid() {
+        // The lookup of a name with a zero byte fails without a name server.
+        let (known, unknown) = ("127.0.0.1:7400", "a\0b:7400");
+        let found = resolve(&[unknown.into(), known.into()]).unwrap();
+        assert_eq!((found[unknown].len(), found[known].len()), (0, 1));
+        assert!(resolve(&[unknown.into()]).unwrap_err().message.contains("cannot be used"));
+        assert!(resolve(&[known.into(), "no-port".into()]).is_err());
+        assert!(resolve(&[]).is_err());
     }
-    Ok(found)
 }
