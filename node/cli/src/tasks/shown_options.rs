@@ -12,6 +12,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
         options;
     let mut words = vec![delivery.to_string()];
     if *retries > 0 {
+        let retries = if *retries == u32::MAX { "without limit".to_owned() } else { retries.to_string() };
         words.extend([format!("retries {retries}"), format!("backoff {}", times::exact(*backoff_ms))]);
         words.extend(options.backoff_max_ms.map(|max_ms| format!("backoff max {}", times::exact(max_ms))));
         words.extend(options.jitter.iter().map(|jitter| format!("jitter {jitter}")));

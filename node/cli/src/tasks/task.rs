@@ -336,7 +336,8 @@ pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> S
     };
     let used = failures.min(retries);
     let limit = if worker_deaths > worker_deaths_max { String::new() } else { format!(" of {worker_deaths_max}") };
-    format!("retries: {used} of {retries} used{pause}; dead workers: {worker_deaths}{limit}")
+    let share = if retries == u32::MAX { "used, without limit".to_owned() } else { format!("of {retries} used") };
+    format!("retries: {used} {share}{pause}; dead workers: {worker_deaths}{limit}")
 }
 
 /// Prints the processor time and the peak memory of an ended command, as far as they are known.
@@ -386,6 +387,8 @@ mod tests {
         assert_eq!(budget_in_words(&budget, None), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
         assert!(budget_in_words(&budget, Some(5_000)).contains("time, up to 5s;"));
         assert!(budget_in_words(&Budget { worker_deaths: 4, ..budget }, None).ends_with("dead workers: 4"));
+        let endless = Budget { retries: u32::MAX, ..budget };
+        assert!(budget_in_words(&endless, None).starts_with("retries: 4 used, without limit, the first"));
         let once = Budget { retries: 0, failures: 1, worker_deaths: 0, ..budget };
         assert_eq!(budget_in_words(&once, None), "retries: 0 of 0 used; dead workers: 0 of 3");
     }

@@ -212,7 +212,7 @@ const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Deadline", task.deadline_at && date(task.deadline_at)],
   ["After", task.after?.flatMap((id) => [taskLink(id), " "])],
   ["Delivery", options?.delivery],
-  ["Retries", options && String(options.retries)],
+  ["Retries", options && (options.retries === 2 ** 32 - 1 ? "without limit" : String(options.retries))],
   ["Backoff", options?.retries && span(options.backoff_ms)],
   ["Backoff max", options?.backoff_max_ms && span(options.backoff_max_ms)],
   ["Jitter", options?.jitter],
