@@ -39,7 +39,7 @@ use sdk::start;
 use tempfile::TempDir;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::node::{Local, builder};
+use crate::node::{Local, builder, drain_hosts};
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
 use crate::tasks::registry::Registry;
@@ -165,9 +165,12 @@ impl TestCluster {
     pub async fn shutdown(&mut self, index: usize, drain: Duration) {
         self.resume(index);
         let member = &mut self.members[index];
-        std::mem::take(&mut member.hosts).drain(drain, std::future::pending::<()>()).await;
         match std::mem::replace(&mut member.state, State::Down(None)) {
-            State::Up(node_runtime) => node_runtime.shutdown(drain, std::future::pending(), async {}).await,
+            State::Up(node_runtime) => {
+                let began = std::time::Instant::now();
+                drain_hosts(std::mem::take(&mut member.hosts), &node_runtime, drain, std::future::pending).await;
+                node_runtime.shutdown(drain.saturating_sub(began.elapsed()), std::future::pending(), async {}).await;
+            }
             down => member.state = down,
         }
         self.kill(index);
