@@ -1,7 +1,7 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
-from ._calls.hooks import Submission, around_attempt, on_submit
-from ._calls.retries import Retry
+from ._calls.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
+from ._calls.retries import FOREVER, Retry
 from ._forms.values import register_type
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
@@ -26,6 +26,7 @@ from .tasks import Call, TaskFunction, on_process_start, task
 from .worker import Worker
 
 __all__ = [
+    "FOREVER",
     "Actor",
     "ActorFailed",
     "ActorKind",
@@ -86,8 +87,10 @@ __all__ = [
     "Worker",
     "around_attempt",
     "current",
+    "on_abort",
     "on_process_start",
     "on_submit",
+    "on_submitted",
     "register_type",
     "task",
 ]

@@ -17,12 +17,21 @@ from typing import Any
 
 from ._fork import PerProcess
 from ._forms.fields import result_of
+from ._forms.text import printable
 from ._http import Hangup, HungUp, Transport, escape
 from ._http.polling import PATIENCE
-from .errors import TaskFailed, Unavailable
+from .errors import Conflict, TaskFailed, Unavailable
 
 #: Futures by the ids of their tasks.
 Group = dict[str, list["Future[Any]"]]
+
+
+class KindFuture(Future[Any]):
+    """The future of a task that must have a certain kind."""
+
+    def __init__(self, kind: str | None) -> None:
+        super().__init__()
+        self.kind = kind
 
 
 class Ends:
@@ -147,6 +156,12 @@ class _Watcher:
             return {id: end for one in ids for id, end in self._look([one], 0.0, request).items()}
 
 
+def check_kind(view: Any, kind: str | None) -> None:
+    """Raise :class:`Conflict` if a kind is expected, and the task has another one."""
+    if kind is not None and view["kind"] != kind:
+        raise Conflict(printable(f"{view['id']} has the kind `{view['kind']}`, not `{kind}`"), code="conflict")
+
+
 def _is_open(future: Future[Any]) -> bool:
     """Return true if a future has not ended. Each request asks this for a whole group, so it takes no lock."""
     return future._state in (PENDING, RUNNING)
@@ -157,6 +172,8 @@ def _settle(future: Future[Any], end: Any) -> None:
         try:
             if isinstance(end, Exception):
                 raise end
+            if isinstance(future, KindFuture):
+                check_kind(end, future.kind)
             result = result_of(end)
         except Exception as error:
             future.set_exception(error.with_traceback(None))

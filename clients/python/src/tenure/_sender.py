@@ -15,6 +15,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, TypeVar
 
+from ._calls.hooks import tell_submitted
 from ._compat import is_cluster_full
 from ._ends import GROUP_MAX
 from ._fork import OwnFuture, process
@@ -310,7 +311,10 @@ class Sender:
             body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
             try:
                 reply = http.send("POST", "/v1/tasks:batch", body, headers=parent, repeatable=True, timeout=PATIENCE)
-                return self._watch({recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)})
+                futures = {recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)}
+                for id, future in futures.items():
+                    tell_submitted(batch[future], id)
+                return self._watch(futures)
             except Exception as error:
                 if not _is_full(error):
                     return self._refuse(batch, error)

@@ -11,9 +11,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.changes import Changes
+from ._calls.describe import ForeignTask
 from ._calls.options import SubmitOptions
 from ._calls.signatures import takes
 from ._fork import PerProcess
+from ._forms.fields import result_of
 from ._forms.resources import Resources
 from ._http.polling import Steps, ready_in
 from .actors import Actor, ActorView
@@ -107,6 +109,35 @@ class AsyncClient:
         """Submit a task, as :meth:`tenure.Client.submit` does."""
         return await self._call(self._client.submit, *args, **named)
 
+    @overload
+    def task(self, id: str, *, of: Callable[..., Coroutine[Any, Any, T]]) -> Task[T]: ...
+
+    @overload
+    def task(self, id: str, *, of: Callable[..., T]) -> Task[T]: ...
+
+    @overload
+    def task(self, id: str, *, of: None = None) -> Task[Any]: ...
+
+    def task(self, id: str, *, of: Callable[..., Any] | None = None) -> Task[Any]:
+        """Return a handle for a task that exists, as :meth:`tenure.Client.task` does."""
+        return self._client.task(id, of=of)
+
+    @overload
+    async def result(
+        self, id: str, timeout: float | None = None, *, of: Callable[..., Coroutine[Any, Any, T]]
+    ) -> T: ...
+
+    @overload
+    async def result(self, id: str, timeout: float | None = None, *, of: Callable[..., T]) -> T: ...
+
+    @overload
+    async def result(self, id: str, timeout: float | None = None, *, of: None = None) -> Any: ...
+
+    async def result(self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | None = None) -> Any:
+        """Wait for a task and return its result, as :meth:`tenure.Client.result` does."""
+        task = self.task(id, of=of)
+        return await task if timeout is None else result_of(await self._end(task, timeout))
+
     async def status(self, task: Task | str) -> Any:
         """Return the state of a task and its history."""
         return await self._call(self._task(task).status)
@@ -183,7 +214,7 @@ class AsyncClient:
 
     @overload
     async def schedule(
-        self, name: str, kind: str | Call[Any], *args: Any, **options: Unpack[ScheduleOptions]
+        self, name: str, kind: str | Call[Any] | ForeignTask, *args: Any, **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
     @overload
@@ -211,10 +242,13 @@ class AsyncClient:
     def _task(self, task: Task | str) -> Task:
         return self._client.task(task) if isinstance(task, str) else task
 
-    async def _output(self, task: Task, stream: str, timeout: float | None) -> AsyncIterator[bytes]:
+    async def _end(self, task: Task, timeout: float | None) -> Any:
         with Wait(task.id):
             [view] = [view async for view in self._ready(task._end(timeout))]
-        async for piece in self._ready(pieces(task._http, view, stream)):
+        return view
+
+    async def _output(self, task: Task, stream: str, timeout: float | None) -> AsyncIterator[bytes]:
+        async for piece in self._ready(pieces(task._http, await self._end(task, timeout), stream)):
             yield piece
 
     def _ready(self, steps: Steps[T]) -> AsyncIterator[T]:

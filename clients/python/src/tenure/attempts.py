@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from ._calls.options import TaskOptions
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
-from ._forms.names import own_headers
+from ._forms.names import Names, own_headers
 from ._forms.values import dumps, from_json
 from .errors import TenureError
 from .steps.methods import StepMethods
@@ -152,6 +152,13 @@ class Attempt(StepMethods):
         #: The keys that its effects have named.
         self._keys: set[str] = set()
         self._function: TaskFunction[Any, Any] | None = None
+        #: The input with the names of its arguments, and these arguments from their first use on.
+        self._input: tuple[bytes, Names] = (b"", {})
+        self._decoded: tuple[list[Any], dict[str, Any]] | None = None
+        self._result: Any = None
+        #: True if the record of the done task may go early when the cluster is short of room.
+        self._gives_way = False
+        self._has_retry: Callable[[Attempt], bool] | None = None
         #: The asyncio task of an ``async`` function, and those that it has started.
         self._root: asyncio.Task[Any] | None = None
         self._tasks: Callable[[], Iterable[asyncio.Task[Any]]] = tuple
@@ -183,6 +190,33 @@ class Attempt(StepMethods):
     def repeats(self) -> int:
         """The number of earlier attempts that may have begun. Those that ended in a wait or a pause do not count."""
         return begun_attempts(self.previous)
+
+    @property
+    def args(self) -> tuple[Any, ...]:
+        """The positional arguments of the function. There are none if the input does not fit."""
+        return tuple(self._shown_call()[0])
+
+    @property
+    def kwargs(self) -> Mapping[str, Any]:
+        """The named arguments of the function. There are none if the input does not fit."""
+        return dict(self._shown_call()[1])
+
+    @property
+    def result(self) -> Any:
+        """The value that the function has returned, or ``None``. The cluster records it after the hooks."""
+        unwrap = self._function._shown_result if self._function else None
+        return unwrap(self._result) if unwrap and self._result is not None else self._result
+
+    @property
+    def is_last(self) -> bool:
+        """True if no retry is left. This asks the cluster each time, and is also true without an answer."""
+        return self._has_retry is None or not self._has_retry(self)
+
+    def is_final(self, error: BaseException) -> bool:
+        """Return true if this error fails the task for good, because it allows no retry or :attr:`is_last` holds."""
+        from ._calls.retries import verdict  # That module needs this one.
+
+        return not verdict(error, self._function.retry_on if self._function else None)[0] or self.is_last
 
     @property
     def step_key(self) -> str:
@@ -283,6 +317,19 @@ class Attempt(StepMethods):
     def add(self, counter: str, by: int = 1) -> None:
         """Add to a counter when the result is recorded."""
         self._add_effect({"add": counter, "by": by})
+
+    def _arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """Return the arguments, or raise :class:`Fatal`. They are decoded late, since a hook may prepare that."""
+        if self._decoded is None:
+            self._decoded = self._function._arguments(*self._input) if self._function else ([], {})
+        return self._decoded
+
+    def _shown_call(self) -> tuple[Sequence[Any], Mapping[str, Any]]:
+        unwrap = self._function._shown_call if self._function else None
+        try:
+            return unwrap(*self._arguments()) if unwrap else self._arguments()
+        except Fatal:
+            return (), {}
 
     def _require_task(self, loss: str, *, is_harmful: bool = True) -> None:
         """Report a loss if this is the stand-in for an attempt, and the caller may work for a real one."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
-from ._calls.describe import call_of, describe, pop_first, pop_options
+from ._calls.describe import ForeignTask, call_of, describe, pop_first, pop_options
 from ._calls.once_keys import submit_once
 from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, TaskOptions
 from ._calls.signatures import takes
@@ -31,7 +31,7 @@ from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
 from .sessions import Guard, Session
 from .shards import ShardMembership, Shards, ShardSetRow
 from .submitted import Task
-from .tasks import Call
+from .tasks import Call, as_task
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
@@ -130,9 +130,9 @@ class Client:
         Named arguments that are no options are those of the function. If it has a parameter with the name of an option,
         use :meth:`tenure.TaskFunction.with_args`. Durations are seconds or a ``timedelta``.
 
-        An attempt may take the time ``timeout``, and ``retries`` further attempts follow failed ones. The pause before
-        them begins at ``backoff`` and doubles up to ``backoff_max``; ``jitter`` is its random part. Each attempt gets
-        the ``headers``. The task is cancelled if the session ``attached_to`` ends.
+        An attempt may take the time ``timeout``, and ``retries`` further attempts follow failed ones, any number with
+        ``tenure.FOREVER``. The pause before them begins at ``backoff`` and doubles up to ``backoff_max``; ``jitter`` is
+        its random part. Each attempt gets the ``headers``. The task is cancelled if the session ``attached_to`` ends.
 
         A second submission with the same ``key`` returns the first task. The record stays for the time ``keep`` after
         the end of the task, by default for an hour. ``needs`` names labels that the node must have. At equal priority,
@@ -158,7 +158,7 @@ class Client:
 
     @overload
     def schedule(
-        self, name: str, kind: str | Call[Any], *args: Any, **options: Unpack[ScheduleOptions]
+        self, name: str, kind: str | Call[Any] | ForeignTask, *args: Any, **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
     @overload
@@ -187,9 +187,21 @@ class Client:
             new["task"].pop("on_failure", None)  # It replaces the hook of the decorator.
         return self.schedules._set(name, new)
 
-    def task(self, id: str) -> Task:
-        """Return a handle for a task that exists."""
-        return Task(self._ends, id)
+    @overload
+    def task(self, id: str, *, of: Callable[..., Coroutine[Any, Any, T]]) -> Task[T]: ...
+
+    @overload
+    def task(self, id: str, *, of: Callable[..., T]) -> Task[T]: ...
+
+    @overload
+    def task(self, id: str, *, of: None = None) -> Task[Any]: ...
+
+    def task(self, id: str, *, of: Callable[..., Any] | None = None) -> Task[Any]:
+        """Return a handle for a task that exists.
+
+        With ``of``, the result has the type of that function, and a task of another kind gives :class:`Conflict`.
+        """
+        return Task(self._ends, id, kind=None if of is None else as_task(of).kind)
 
     def task_by_key(self, key: str) -> Task:
         """Return a handle for the task that was submitted with this ``key``. Raises :class:`NotFound` without one."""
@@ -236,9 +248,18 @@ class Client:
         """
         return search(self._http, wanted, limit)
 
-    def result(self, id: str, timeout: float | None = None) -> Any:
-        """Wait for a task and return its result."""
-        return self.task(id).result(timeout)
+    @overload
+    def result(self, id: str, timeout: float | None = None, *, of: Callable[..., Coroutine[Any, Any, T]]) -> T: ...
+
+    @overload
+    def result(self, id: str, timeout: float | None = None, *, of: Callable[..., T]) -> T: ...
+
+    @overload
+    def result(self, id: str, timeout: float | None = None, *, of: None = None) -> Any: ...
+
+    def result(self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | None = None) -> Any:
+        """Wait for a task and return its result. For ``of``, see :meth:`task`."""
+        return self.task(id, of=of).result(timeout)
 
     @overload
     def map(self, kind: str, inputs: Iterable[Any], **options: Unpack[TaskOptions]) -> Iterator[Any]: ...

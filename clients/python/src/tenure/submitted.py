@@ -6,7 +6,6 @@ import asyncio
 import uuid
 import warnings
 from collections.abc import Generator, Iterator, Mapping
-from concurrent.futures import Future
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Generic
 
@@ -18,7 +17,7 @@ from ._calls.options import SubmitOptions as SubmitOptions
 from ._calls.released import describe as describe
 from ._calls.released import planned as planned
 from ._calls.released import running as running
-from ._ends import Ends
+from ._ends import Ends, KindFuture, check_kind
 from ._forms.arguments import encode
 from ._forms.fields import result_of, state_of
 from ._forms.resources import Resources
@@ -52,7 +51,8 @@ _ABSENT: Any = ...
 class Task(Generic[R_co]):
     """A submitted task. ``await task`` returns its result, too."""
 
-    def __init__(self, ends: Ends, id: str, conflict: str | None = None) -> None:
+    def __init__(self, ends: Ends, id: str, conflict: str | None = None, kind: str | None = None) -> None:
+        self._kind = kind
         self._conflict = conflict
         self._ends = ends
         self._http = ends.http
@@ -65,7 +65,7 @@ class Task(Generic[R_co]):
     def __await__(self) -> Generator[Any, None, R_co]:
         self._check_kind()
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
-        future: Future[Any] = Future()
+        future = KindFuture(self._kind)
         future.add_done_callback(Wait(self.id).end)
         self._ends.add([(self.id, future)])
         return asyncio.wrap_future(future).__await__()
@@ -97,7 +97,7 @@ class Task(Generic[R_co]):
             warnings.warn(message, RuntimeWarning, stacklevel=2)
         if "warning" in found:
             warnings.warn(found["warning"], RuntimeWarning, stacklevel=2)
-        return Task(self._ends, found["replay"], self._conflict)
+        return Task(self._ends, found["replay"], self._conflict, self._kind)
 
     def signal(self, name: str, value: Any) -> None:
         """Send the value that :meth:`tenure.Attempt.signal` returns, also before the task waits for it.
@@ -181,6 +181,7 @@ class Task(Generic[R_co]):
         """Yield the status of the task when it has ended."""
         self._check_kind()
         view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", itemgetter("is_final"), end_of(timeout))
+        check_kind(view, self._kind)
         if not view["is_final"]:
             raise TimeoutError(f"task {self.id} is still {state_of(view)}{_obstacle(view)}")
         yield view

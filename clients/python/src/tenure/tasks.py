@@ -10,7 +10,7 @@ import sys
 import warnings
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import update_wrapper
+from functools import partial, update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from weakref import WeakValueDictionary
 
@@ -38,6 +38,9 @@ Hook = TypeVar("Hook", bound=Callable[[], object])
 
 class TaskFunction(Generic[P, R]):
     """A function that workers can run. Calling it runs it here."""
+
+    #: A call passes its arguments on unchanged: see ``is_transparent``.
+    _is_transparent = True
 
     @takes(options=TaskOptions)
     def __init__(
@@ -71,6 +74,9 @@ class TaskFunction(Generic[P, R]):
         self._has_chosen_kind = name is not None
         #: True if a worker of this process runs the function.
         self._owns_kind = False
+        #: These unwrap the arguments and the result for hooks, if a framework wraps them.
+        self._shown_call: Callable[[Any, Any], tuple[Sequence[Any], Mapping[str, Any]]] | None = None
+        self._shown_result: Callable[[Any], Any] | None = None
         if name is None or self._origin.has_path:
             _DEFINED.setdefault(self.kind, {})[self._origin.module, self._origin.name] = self._origin
         MARKED[id(self)] = self
@@ -186,6 +192,11 @@ class Call(Generic[R_co]):
     args: Sequence[Any] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
 
+    def __post_init__(self) -> None:
+        if type(self.kind) is partial:
+            kind, args, kwargs = flattened(self.kind, self.args, self.kwargs)
+            vars(self).update(kind=kind, args=args, kwargs=kwargs)
+
 
 @overload
 def task(function: Callable[P, R]) -> TaskFunction[P, R]: ...
@@ -236,6 +247,15 @@ def as_task(value: object) -> TaskFunction[Any, Any]:
     if (function := task_of(value)) is None:
         raise TypeError(f"{value!r} is not a task; mark the function with @tenure.task, so that workers can run it")
     return function
+
+
+def flattened(
+    kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[Any, Sequence[Any], Mapping[str, Any]]:
+    """Return the function and all arguments for the call of a ``partial``, unless that is the decorator of a task."""
+    while type(kind) is partial and task_of(kind) is None:
+        kind, args, kwargs = kind.func, (*kind.args, *args), {**kind.keywords, **kwargs}
+    return kind, args, kwargs
 
 
 def on_process_start(hook: Hook) -> Hook:

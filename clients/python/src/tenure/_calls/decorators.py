@@ -25,7 +25,12 @@ def wrapped_by(wrapper: object, cls: type[T]) -> Iterator[T]:
             layers.extend(filter(callable, _held_by(layer)))
 
 
-def only_passes_on(wrapper: Any) -> bool:
+def is_transparent(wrapper: Any) -> bool:
+    """Return true if a wrapper certainly passes on all arguments as they are, and adds none."""
+    return hasattr(type(wrapper), "_is_transparent") or only_passes_on(wrapper, also_positional=True)
+
+
+def only_passes_on(wrapper: Any, *, also_positional: bool = False) -> bool:
     """Return true if a wrapper certainly uses named arguments only in ``wrapped(*args, **kwargs)``.
 
     Its signature does not show if it takes one for itself, so this reads its bytecode. Unknown code gives false.
@@ -34,15 +39,17 @@ def only_passes_on(wrapper: Any) -> bool:
         return False
     code = wrapper.__code__
     named, args, kwargs = inspect.getargs(code)
-    if named or not args or not kwargs or kwargs in code.co_cellvars:
+    watched = (args, kwargs) if also_positional else (kwargs,)
+    if named or not args or not kwargs or any(name in code.co_cellvars for name in watched):
         return False
     wrapped = vars(wrapper).get("__wrapped__")
     callees = [name for name, value in zip(code.co_freevars, _enclosed(wrapper)) if value is wrapped]
     # The operands of: load the callee, load `args`, build an empty dictionary, load `kwargs`, merge.
     calls = [[callee, args, 0, kwargs, 1] for callee in callees]
     operands = [one.argval for one in dis.get_instructions(code) if one.opname != "PUSH_NULL"]
-    uses = [at for at, one in enumerate(operands) if kwargs in (one if isinstance(one, tuple) else [one])]
-    return bool(uses) and all(operands[at - 3 : at + 2] in calls for at in uses)
+    count = sum(operands[at : at + 5] in calls for at in range(len(operands)))
+    uses = [name for one in operands for name in (one if isinstance(one, tuple) else [one])]
+    return count > 0 and all(uses.count(name) == count for name in watched)
 
 
 def is_same_code(first: object, second: object) -> bool:

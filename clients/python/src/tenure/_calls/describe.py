@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import uuid
 import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any
+from typing import Any, Protocol
 
 from .._forms import arguments
 from .._forms.names import headers_for
-from ..tasks import Call, as_task, task_of
-from .hooks import SUBMIT_HOOKS, Submission, Way
+from ..tasks import Call, as_task, flattened, task_of
+from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
 from .options import fields_of, given, merged
+
+
+class ForeignTask(Protocol):
+    """A task of Django, for which one of the ``RESOLVERS`` gives the description."""
+
+    @property
+    def module_path(self) -> str: ...
 
 
 def describe(
@@ -33,13 +40,17 @@ def describe(
     shown = shown or call
     for hook in SUBMIT_HOOKS:
         hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
-    headers = {**headers, **new.get("headers", {})}
     if way == "task":
         # A token may allow only names with a certain beginning, which the kind has.
         new["once_key"] = f"{new['kind'][:400]}#auto-{uuid.uuid4().hex}"
     if way == "on_failure":
         own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
-    return {**new, "queue": True, **fields_of({**merged(declared, own), "headers": headers})}
+    fields = fields_of({**merged(declared, own), "headers": {**headers, **new.get("headers", {})}})
+    new = {**new, "queue": True, **fields}
+    if SUBMITTED_HOOKS and way == "task":
+        new = Followed(new)
+        new.submission = Submission(new["kind"], shown.args, shown.kwargs, headers, way)
+    return new
 
 
 def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Mapping[str, Any]]:
@@ -48,6 +59,9 @@ def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Ma
         # The worker may be in any language, and a single list may stand for its arguments.
         text = arguments.encode(call.args, call.kwargs)
         return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
+    for resolver in RESOLVERS:
+        if resolved := resolver(call):
+            return resolved
     function = as_task(call.kind)
     function._claim_kind(nodes)
     text = function._parameters.encode(call.args, call.kwargs)
@@ -84,8 +98,9 @@ def pop_options(
     ``on_failure`` stays, because its value decides: see ``pop_hook``.
     """
     options = {name: named[name] for name in named if name in known.__annotations__ and name != "on_failure"}
+    kind, args, bound = flattened(kind, args, {})
     if function := task_of(kind):
-        for name in tuple(options):
+        for name in [name for name in options if name not in bound]:
             if name in yielding and function._parameters.takes_name(name, len(args)):
                 del options[name]
                 _warn(f"`{name}` goes to the function `{function.kind}`, and does not set the option of that name")
@@ -100,3 +115,7 @@ def _warn(text: str) -> None:
     warnings.warn(
         f"{text}; keep them apart, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4
     )
+
+
+#: Functions like :func:`resolve` for the tasks of frameworks. Each returns ``None`` for any other call.
+RESOLVERS: list[Callable[[Call[Any]], tuple[dict[str, Any], Mapping[str, Any]] | None]] = []

@@ -1,8 +1,9 @@
-"""The hooks of an application: at each submission, and around each attempt."""
+"""The hooks of an application: at each submission, around each attempt, and for aborted tasks."""
 
 from __future__ import annotations
 
 import inspect
+import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 
 from ..attempts import Attempt
+from ..errors import TaskFailed
 
 #: The way in which a task is submitted. The last two store a task that the cluster submits later, again and again.
 Way = Literal["task", "job", "undo", "schedule", "on_failure"]
@@ -17,7 +19,7 @@ Way = Literal["task", "job", "undo", "schedule", "on_failure"]
 
 @dataclass(frozen=True)
 class Submission:
-    """A task that is about to be submitted: see :func:`on_submit`."""
+    """A task that this process submits: see :func:`on_submit` and :func:`on_submitted`."""
 
     kind: str
     args: Sequence[Any]
@@ -27,7 +29,15 @@ class Submission:
     way: Way
 
 
+class Followed(dict[str, Any]):
+    """The description of a task, with the argument for the hooks of :func:`on_submitted`."""
+
+    submission: Submission
+
+
 SubmitHook = TypeVar("SubmitHook", bound=Callable[[Submission], None])
+SubmittedHook = TypeVar("SubmittedHook", bound=Callable[[Submission, str], None])
+AbortHook = TypeVar("AbortHook", bound=Callable[[Attempt, TaskFailed], None])
 AttemptHook = TypeVar("AttemptHook", bound=Callable[[Attempt], object])
 
 
@@ -36,10 +46,26 @@ def on_submit(hook: SubmitHook) -> SubmitHook:
 
     It sees the context variables of the submitting code. If it raises an error, the task is not submitted.
     """
-    if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
-        raise TypeError(f"`on_submit` takes a function without `async` and `yield`, not {hook!r}")
-    if hook not in SUBMIT_HOOKS:
-        SUBMIT_HOOKS.append(hook)
+    _add(SUBMIT_HOOKS, hook, "on_submit")
+    return hook
+
+
+def on_submitted(hook: SubmittedHook) -> SubmittedHook:
+    """Mark a function that gets the :class:`Submission` and the id of each single task, once that is recorded.
+
+    The task runs in any case, so an error of the function is only logged.
+    """
+    _add(SUBMITTED_HOOKS, hook, "on_submitted")
+    return hook
+
+
+def on_abort(hook: AbortHook) -> AbortHook:
+    """Mark a function that a worker calls if a stop, a crash or a refused result has ended its task for good.
+
+    It gets the last :class:`tenure.Attempt` and a :class:`tenure.TaskFailed`. It runs in a thread of its own, perhaps
+    in another process than the attempt. Its error is only logged.
+    """
+    _add(ABORT_HOOKS, hook, "on_abort")
     return hook
 
 
@@ -60,6 +86,17 @@ def around_attempt(hook: AttemptHook) -> AttemptHook:
         manager = asynccontextmanager(manager)
     ATTEMPT_HOOKS[hook] = manager, inspect.isasyncgenfunction(inspect.unwrap(hook))
     return hook
+
+
+def tell_submitted(new: Mapping[str, Any], id: str) -> None:
+    """Call the hooks for a described task that the cluster has recorded."""
+    if isinstance(new, Followed):
+        _tell(SUBMITTED_HOOKS, id, new.submission, id)
+
+
+def tell_aborted(attempt: Attempt, error: TaskFailed) -> None:
+    """Call the hooks of :func:`on_abort`."""
+    _tell(ABORT_HOOKS, attempt.task, attempt, error)
 
 
 def around(attempt: Attempt) -> ExitStack:
@@ -85,6 +122,21 @@ async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIt
         yield
 
 
+def _add(hooks: list[Any], hook: object, name: str) -> None:
+    if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
+        raise TypeError(f"`{name}` takes a function without `async` and `yield`, not {hook!r}")
+    if hook not in hooks:
+        hooks.append(hook)
+
+
+def _tell(hooks: Sequence[Callable[..., None]], task: str, *args: object) -> None:
+    for hook in hooks:
+        try:
+            hook(*args)
+        except Exception:
+            logging.getLogger("tenure").exception("the hook %r has failed for %s", hook, task)
+
+
 def _enter(stack: ExitStack | AsyncExitStack, hook: Callable[[Attempt], Any], attempt: Attempt) -> None:
     manager = hook(attempt)
     if not isinstance(manager, AbstractContextManager):
@@ -103,6 +155,8 @@ async def _leave_async(manager: Any, *error: object) -> None:
 
 
 SUBMIT_HOOKS: list[Callable[[Submission], None]] = []
+SUBMITTED_HOOKS: list[Callable[[Submission, str], None]] = []
+ABORT_HOOKS: list[Callable[[Attempt, TaskFailed], None]] = []
 
 #: For each hook, the function that returns its context manager, and true if that is an ``async`` one.
 ATTEMPT_HOOKS: dict[Callable[[Attempt], object], tuple[Callable[[Attempt], Any], bool]] = {}

@@ -8,6 +8,7 @@ from typing import Any
 from .._forms.text import printable
 from .._http import Transport, escape
 from ..errors import TenureError
+from .hooks import tell_submitted
 
 
 def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
@@ -19,6 +20,7 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     id, own = recorded["id"], new["kind"]
     found = own if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
     if found in (own, None):
+        tell_submitted(new, id)
         return id, None
     why = printable(f"the once key `{new['once_key']}` belongs to {id} of the kind `{found}`, so `{own}` does not run")
     logging.getLogger("tenure").warning("%s", why)

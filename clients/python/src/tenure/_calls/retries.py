@@ -117,6 +117,9 @@ def _header_seconds(text: str) -> float | None:
         return None
 
 
+#: The value of ``retries`` that sets no limit.
+FOREVER = 2**32 - 1
+
 #: Length of the reason of a failure, above which it is cut.
 MESSAGE_MAX = 4096
 

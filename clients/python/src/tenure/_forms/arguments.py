@@ -16,9 +16,10 @@ import inspect
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
-from .._calls.decorators import only_passes_on
+from .._calls.decorators import is_transparent, only_passes_on
 from .names import Names
 from .text import json_text
 from .values import TAG, from_json, to_json
@@ -39,7 +40,7 @@ class Parameters:
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
-        bound = self._bind(args, kwargs)
+        bound = self._bind(args, kwargs, self._outer)
         # Only a decorator can tell a named argument from a positional one.
         if bound is None or (kwargs and self._outer is not None):
             return encode(args, kwargs)
@@ -74,10 +75,14 @@ class Parameters:
         args, named = self._split(given, names or {})
         kwargs = {**named, **kwargs}
         try:
-            self._bind(args, kwargs)
+            self.check(args, kwargs)
         except TypeError as error:
             raise ValueError(error) from None
         return args, kwargs
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+        """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
+        self._bind(args, kwargs, self._outer and self._first_reader)
 
     def has_name(self, name: str, count: int) -> bool:
         """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
@@ -91,24 +96,31 @@ class Parameters:
         reader = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
         return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
 
-    def _bind(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> inspect.BoundArguments | None:
-        """Return the arguments by parameter, or ``None`` if they fill all by position or fit only a decorator."""
+    @cached_property
+    def _first_reader(self) -> inspect.Signature:
+        """The signature of the outermost decorator that may change the arguments, or else that of the function."""
+        reader = inspect.unwrap(self._function, stop=lambda layer: not is_transparent(layer))
+        return _own_signature(reader) if hasattr(reader, "__wrapped__") else _signature(reader)
+
+    def _bind(
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], decorator: inspect.Signature | None
+    ) -> inspect.BoundArguments | None:
+        """Return the arguments by parameter, or ``None`` if they fill all by position or fit only the decorator."""
         if not kwargs and len(args) == len(self._positional) == len(self._signature.parameters):
             return None  # Binding would take much of the time of a short task.
         try:
             return self._signature.bind(*args, **kwargs)
         except TypeError:
-            if self._outer is None:
+            if decorator is None:
                 raise
-        self._outer.bind(*args, **kwargs)
+        decorator.bind(*args, **kwargs)
         return None
 
     def _given(self, value: Any, payload: bytes, names: Names | None) -> dict[int, Any]:
         """Return the values that the caller has given, by their positions."""
-        ending = payload[len(payload.rstrip(b" \t")) :].decode()
-        marks = ending[len(MARK) :]
+        is_marked, marks = _marks_of(payload)
         values = [value] if len(marks) == 1 else [] if value is None else value
-        if ending.startswith(MARK) and isinstance(values, list) and len(values) == len(marks):
+        if is_marked and isinstance(values, list) and len(values) == len(marks):
             return {place: values[place] for place, mark in enumerate(marks) if mark == GIVEN}
         if names:  # The caller is this package, which leaves only a single value unmarked.
             return {0: value}
@@ -159,6 +171,17 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         return json_text({TAG: "call", "args": values, "kwargs": to_json(kwargs)})
     is_clear = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
     return json_text(values[0]) if is_clear else _marked(values, GIVEN * len(values))
+
+
+def is_from_code(payload: bytes, names: Names) -> bool:
+    """Return true if an input shows that this package has written it for a function."""
+    return bool(names) or all(_marks_of(payload)) or f'"{TAG}"'.encode() in payload
+
+
+def _marks_of(payload: bytes) -> tuple[bool, str]:
+    """Return true if an input has ``MARK``, and the marks of its values."""
+    ending = payload[len(payload.rstrip(b" \t")) :].decode()
+    return ending.startswith(MARK), ending[len(MARK) :]
 
 
 def _marked(values: list[Any], marks: str) -> str:

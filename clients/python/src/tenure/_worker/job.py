@@ -19,7 +19,7 @@ from .._calls.results import effects_of, output_of, way_out
 from .._calls.retries import MESSAGE_MAX, message_of, verdict
 from .._clock import now
 from .._fork import ending_children
-from .._forms.names import names_in
+from .._forms.arguments import is_from_code
 from .._forms.text import sendable
 from .._tokens import masked
 from ..attempts import CURRENT, Attempt, Fatal, Settling
@@ -56,7 +56,7 @@ class Job:
                         self.thread = None
                 if inspect.isawaitable(result):
                     result = self._await(result, loop())
-                output = output_of(self.attempt, result)
+                output, self.attempt._result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
             if self.attempt._steps is not None:
@@ -75,7 +75,7 @@ class Job:
                     call = self._bound()
                     with ending_children():
                         result = await self.attempt._run_async(call())
-                    output = output_of(self.attempt, result)
+                    output, self.attempt._result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
             if self.attempt._steps is not None:
@@ -136,11 +136,11 @@ class Job:
                 )
 
     def _bound(self) -> Callable[[], Any]:
-        """Return the function with its arguments. If they do not fit, a task with steps or a child pauses."""
+        """Return the function with its arguments. If they do not fit, the task may pause for other code."""
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
-            pause_for_input(self.attempt, error)
+            pause_for_input(self.attempt, error, is_from_code=not self.function or is_from_code(*self.attempt._input))
             raise
 
     def _with_arguments(self) -> Callable[[], Any]:
@@ -149,23 +149,25 @@ class Job:
         if self.start.may_repeat and self.function._declared.get("at_most_once"):
             text = "%s may run twice: the decorator of `%s` has at_most_once, but the submission has not"
             logging.getLogger("tenure").warning(text, self.start.task, self.start.kind)
-        args, kwargs = self.function._arguments(self.start.payload, names_in(self.start.headers or {}, self.start.kind))
+        args, kwargs = self.attempt._arguments()
         return partial(self.function.function, *args, **kwargs)
 
     def _await(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
         async def call() -> Any:
             async with around_async(self.attempt, only_async=True):
                 with self._until_suspended():
-                    return await self.attempt._run_async(result)
+                    self.attempt._result = await self.attempt._run_async(result)
+            return self.attempt._result
 
         ended: Future[asyncio.Future[Any]] = Future()
         loop.call_soon_threadsafe(self.spawn, call(), ended.set_result)
         return ended.result().result()
 
     def _outcome(self, output: bytes) -> Outcome:
+        attempt = self.attempt
         with self._until_suspended():
-            done = Done(self.start.fence, output, effects_of(self.attempt), self.attempt._has_steps)
-        return done if self.attempt._ending is None else self.ending()
+            done = Done(self.start.fence, output, effects_of(attempt), attempt._has_steps, attempt._gives_way)
+        return done if attempt._ending is None else self.ending()
 
     def _suspension(self, ending: Suspended) -> Suspension:
         try:

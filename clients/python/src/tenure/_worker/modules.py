@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from types import ModuleType
 from typing import Any
 
-from .._calls.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from .._calls.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
 from ..tasks import MARKED, START_HOOKS, TaskFunction, by_kind, task_of
 
 #: True while a child imports the modules of its worker.
@@ -78,7 +78,7 @@ def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
 
 def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
     """Return the modules that another process must import for these functions, and for the hooks."""
-    names = [hook.__module__ for hook in (*START_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS)]
+    names = [hook.__module__ for hook in (*START_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS, *SUBMITTED_HOOKS, *ABORT_HOOKS)]
     for kind, function in functions.items():
         home = _home(function)
         if home is None:

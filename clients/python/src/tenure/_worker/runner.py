@@ -17,17 +17,20 @@ from concurrent.futures import Future
 from contextvars import Context, copy_context
 from functools import partial
 from queue import SimpleQueue
+from types import ModuleType
 from typing import Any
 
 from .._calls.describe import call_of
+from .._calls.hooks import ABORT_HOOKS, tell_aborted
 from .._calls.undo import record_undo
 from .._clock import now
 from .._find import Place
 from .._fork import process
 from .._forms.fields import date_of, encoded
+from .._forms.names import names_in
 from .._http import Transport
 from ..attempts import RUNNERS, Attempt, Stopped
-from ..errors import TenureError, of_problem
+from ..errors import TaskFailed, TenureError, of_problem
 from ..steps._cluster import ClusterStore
 from ..steps._workflow import Workflow
 from ..tasks import START_HOOKS, TaskFunction
@@ -37,6 +40,7 @@ from .job import Job
 from .loop import LoopThread
 from .messages import (
     PLACE,
+    Aborted,
     Answer,
     Awaited,
     Broken,
@@ -69,7 +73,9 @@ class Runner:
 
     owns_process = False
 
-    def __init__(self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0) -> None:
+    def __init__(
+        self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0, children: int = 1
+    ) -> None:
         self.channel = channel
         self.jobs: dict[int, Job] = {}
         self._functions = functions
@@ -83,6 +89,11 @@ class Runner:
         #: The ``async`` functions that wait. True for the first ``async_max``, which have lent their slots.
         self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
+        self._children = children
+        #: The module that tends the connections of Django, if the application uses them.
+        self._django: ModuleType | None = None
+        #: The threads that call the hooks for aborted tasks.
+        self._telling: list[threading.Thread] = []
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
         self._first: SimpleQueue[Job | None] = SimpleQueue()
@@ -107,11 +118,15 @@ class Runner:
                 self.channel.send(self._ready())
                 self._work(self._first)
         finally:
+            for thread in self._telling:
+                thread.join()
             RUNNERS.pop(self, None)
             if self._loop is not None:
                 self._loop.close()
             if self._http is not None:
                 self._http.close()
+            if self._django is not None:
+                self._django.close_all()
 
     def prepared(self) -> None:
         """Called after the hooks."""
@@ -126,6 +141,8 @@ class Runner:
             self._start(message)
         elif isinstance(message, Stop) and (job := self.jobs.get(message.fence)):
             job.attempt.stop()
+        elif isinstance(message, Aborted):
+            self._tell_aborted(message)
         elif isinstance(message, Lease):
             self._lease = message
             if news := [one for job in self.jobs.copy().values() for one in _news_of(job)]:
@@ -148,10 +165,17 @@ class Runner:
                     return reason
                 if inspect.iscoroutine(called := hook()):
                     await_hook(called, self._event_loop())
-            _renew_django_connections()  # A hook may have set Django up.
+            self._plug_in_django()  # A hook may have set Django up.
         except BaseException:
             return traceback.format_exc()
         return green.obstacle()
+
+    def _plug_in_django(self) -> None:
+        """Register the hooks for the connections of Django, and bound the functions that hold one without a slot."""
+        if "django.db" in sys.modules:
+            self._django = importlib.import_module("tenure.django._connections")
+            if (bound := self._django.awaiting_max()) is not None:
+                self._async_max = min(self._async_max, bound // self._children)
 
     def _ready(self) -> Ready:
         settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
@@ -160,7 +184,8 @@ class Runner:
             if lacking := ", ".join(one._left_to_submitter()):
                 self._notes.append(f"if `{kind}` is submitted by its name, the submission must set {lacking}")
         # An option may be a member of an enum, which a message cannot carry.
-        return Ready(sorted(map(str, self._functions)), settings, json.loads(json.dumps(defaults)), self._notes)
+        defaults = json.loads(json.dumps(defaults))
+        return Ready(sorted(map(str, self._functions)), settings, defaults, self._notes, bool(ABORT_HOOKS))
 
     def _event_loop(self) -> asyncio.AbstractEventLoop:
         with self._starting_loop:
@@ -172,6 +197,9 @@ class Runner:
             while (messages := self.receive()) is not None and not any(isinstance(one, Exit) for one in messages):
                 for message in messages:
                     self.handle(message)
+            for message in messages or ():
+                if isinstance(message, Aborted):
+                    self._tell_aborted(message)
         finally:
             self._is_ending = True
             for request in self._requests.copy().values():
@@ -270,6 +298,16 @@ class Runner:
         self.jobs.pop(outcome.fence).attempt._has_ended = True
         self.end(outcome)
 
+    def _tell_aborted(self, aborted: Aborted) -> None:
+        attempt = self._attempt(Start(*aborted.start))
+        attempt._has_ended, attempt._has_retry = True, None
+        attempt.stop()
+        error = TaskFailed(f"{attempt.task}: {aborted.message}", task=attempt.task, state=aborted.state)
+        run = copy_for_attempt(self._context).run
+        thread = threading.Thread(target=run, args=(tell_aborted, attempt, error), name="tenure-abort", daemon=True)
+        thread.start()
+        self._telling = [*filter(threading.Thread.is_alive, self._telling), thread]
+
     def _attempt(self, start: Start) -> Attempt:
         fence = start.fence
         attempt = Attempt(
@@ -294,9 +332,17 @@ class Runner:
         attempt._is_in_workflow = start.has_steps or start.is_child or start.undoes_step
         attempt.restarts, attempt._may_repeat = start.restarts, start.may_repeat
         attempt._function = self._functions.get(start.kind)
+        attempt._input, attempt._has_retry = (start.payload, names_in(start.headers or {}, start.kind)), self._has_retry
         attempt._has_lease = lambda: now() < self._lease.until + start.survives
         attempt._must_hand_over = lambda: self._lease.is_draining
         return attempt
+
+    def _has_retry(self, attempt: Attempt) -> bool:
+        try:
+            budget = self._connect(attempt.fence).send("GET", f"/v1/tasks/{attempt.task}/explain").json().get("budget")
+        except TenureError:
+            return False
+        return bool(budget and budget["failures"] < budget["retries"])
 
     def _workflow(self, attempt: Attempt) -> Workflow:
         attempt._tasks = Work.of(attempt).tasks
@@ -351,12 +397,6 @@ def _news_of(job: Job) -> Iterator[Message]:
     if job.is_overdue() and not attempt.stopped.is_set():
         yield Output(fence, b"[tenure: a step has ended this attempt, but its code goes on; stopping it]\n", None)
         yield Overdue(fence, pack(job.ending()))
-
-
-def _renew_django_connections() -> None:
-    """Register the hooks that renew the connections of Django, if the application uses them."""
-    if "django.db" in sys.modules:
-        importlib.import_module("tenure.django._connections")
 
 
 #: Time in seconds between two looks at the work of a stopped attempt.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, Union
 from .._calls.describe import describe
 from .._calls.options import RunOptions, given
 from .._forms.fields import check_options
-from ..tasks import Call, TaskFunction, task_of
+from ..tasks import Call, TaskFunction, flattened, task_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -85,7 +85,7 @@ def describe_hook(hook: object, nodes: tuple[str, ...]) -> NewHook:
 
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
     """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function."""
-    value, function = kwargs.get("on_failure"), task_of(kind)
+    value, function = kwargs.get("on_failure"), task_of(flattened(kind, (), {})[0])
     is_hook = isinstance(value, Hook) or task_of(value)
     if not is_hook and function and function._parameters.takes_name("on_failure"):
         return None

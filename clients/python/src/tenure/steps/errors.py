@@ -63,9 +63,12 @@ class StepAborted(BaseException):
     """
 
 
-def pause_for_input(attempt: Attempt, error: Exception) -> None:
-    """Pause a task with steps, or a child, whose input this code cannot take. A failure would undo steps."""
-    if attempt._is_in_workflow:
+def pause_for_input(attempt: Attempt, error: Exception, *, is_from_code: bool = False) -> None:
+    """Pause a task with steps, or a child, whose input this code cannot take. A failure would undo steps.
+
+    If code has written the input, a worker with that code may follow. So any task that may repeat pauses then.
+    """
+    if attempt._is_in_workflow or (is_from_code and attempt._may_repeat):
         remedy = f"deploy code that takes it, or run `tenure task resume {attempt.task}` with `--input` or `--result`"
         pause = Suspended("", f"{error}; {remedy}")
         attempt._end_with(pause)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ..._calls.results import effects_of, output_of
-from ..._calls.retries import message_of, verdict
+from ..._calls.retries import message_of
 from ..._forms.fields import value_of
 from ...attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
 from ...tasks import Call
@@ -60,19 +60,24 @@ class ResumingTask(LocalTask):
         attempt.restarts, attempt._tasks = self._restarts, lambda: waiting_tasks(attempt)
         attempt._steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
         attempt._open_steps = lambda it: StoppingWorkflow(it, self._store, self._retry_on, has_steps=has_steps)
+        attempt._has_retry = self._has_retry
         return attempt
+
+    def _has_retry(self, attempt: Attempt) -> bool:
+        """Return true if a retry is left. A task without steps runs once."""
+        is_plain = attempt._steps is None and not attempt._is_in_workflow
+        return not is_plain and self._store.failures < self.new.get("retries", RETRIES)
 
     def _save(self, data: bytes) -> None:
         self._checkpoint = data
 
     def _note_failure(self, attempt: Attempt, number: int, error: Exception) -> bool:
-        """Count a failed attempt, and return true if another one follows. A task without steps runs once."""
+        """Count a failed attempt, and return true if another one follows."""
+        is_final = attempt.is_final(error)
         self._store.failures += 1
         skipped = number - 1 - begun_attempts(self._previous)
         self._previous = {"number": number, "skipped": skipped, "end": "failed", "message": message_of(error)}
-        is_plain = attempt._steps is None and not attempt._is_in_workflow
-        retries: int = 0 if is_plain else self.new.get("retries", RETRIES)
-        return self._store.failures <= retries and verdict(error, self._retry_on)[0]
+        return not is_final
 
     def _go_on_after(self, attempt: Attempt, ending: Suspended) -> None:
         if self.new.get("delivery") == "at-most-once":

@@ -14,6 +14,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from ..._calls.retries import message_of
+from ..._forms.names import names_in
 from ..._forms.values import dumps
 from ...attempts import CURRENT, Attempt, Fatal, Settling
 from ...batch.hooks import Failure
@@ -99,20 +100,21 @@ class LocalTask:
             **fields,
         )
         attempt._function = self._function
+        attempt._input = self.new["payload_text"].encode(), names_in(self.new.get("headers", {}), attempt.kind)
         return attempt
 
     def _enter(self, attempt: Attempt) -> Any:
         """Call the function from its top."""
         context = copy_context()
         context.run(CURRENT.set, attempt)
-        result = context.run(self._bound())
+        result = context.run(self._bound(attempt))
         return context.run(self.finish, attempt._run_async(result)) if inspect.isawaitable(result) else result
 
-    def _bound(self) -> Callable[[], Any]:
+    def _bound(self, attempt: Attempt) -> Callable[[], Any]:
         if self._function is None:
             assert self._fake is not None
             return partial(self._fake, *self.call.args, **self.call.kwargs)
-        args, kwargs = self._function._arguments(self.new["payload_text"].encode())
+        args, kwargs = attempt._arguments()
         return partial(self._fake or self._function.function, *args, **kwargs)
 
     def _run_after_failure(self, call: Call[Any], new: Mapping[str, Any], *, is_undo: bool) -> None:
