@@ -10,10 +10,12 @@ use serde::de::DeserializeOwned;
 
 use super::durable::encode;
 use crate::error::Error;
+use crate::handler::conversions::text_with_causes;
 
 /// The failure of a handler. The turn changes nothing, and a caller gets the text.
 ///
-/// Any error type converts into it, so `?` works in handlers. For that, it does not implement `Error` itself.
+/// `?` converts any error type, an error of `anyhow`, a `Box<dyn Error>` or a text into it, with the causes. For that, it
+/// does not implement `Error` itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorError(pub(super) ActorFailure);
 
@@ -42,7 +44,7 @@ impl ActorError {
         Self(ActorFailure::Failed(message.into()))
     }
 
-    /// Creates a failure from a boxed error or one of `anyhow`, as in `.map_err(ActorError::other)?`.
+    /// Creates a failure from an error that `?` does not convert, as in `.map_err(ActorError::other)?`.
     #[must_use]
     pub fn other(error: impl Display) -> Self {
         Self::new(format!("{error:#}"))
@@ -56,9 +58,9 @@ impl ActorError {
     }
 }
 
-impl<E: std::error::Error> From<E> for ActorError {
+impl<'a, E: Into<Box<dyn std::error::Error + 'a>>> From<E> for ActorError {
     fn from(error: E) -> Self {
-        Self::new(error.to_string())
+        Self::new(text_with_causes(&*error.into()))
     }
 }
 

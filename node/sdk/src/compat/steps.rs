@@ -19,14 +19,13 @@ pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, 
 
 /// Returns a suspension that the cluster knows. Tries for as long as the attempt runs.
 pub(crate) async fn lowered(client: &Client, suspension: Suspension) -> Suspension {
-    while suspension.since() > Version::V8 {
-        match client.speaks(suspension.since()).await {
-            Ok(true) => break,
-            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            _ => return suspension.lowered(),
-        }
-    }
-    suspension
+    let since = suspension.since();
+    if since <= Version::V8 || knows(client, since).await { suspension } else { suspension.lowered() }
+}
+
+/// Returns true if the cluster knows pauses. Tries for as long as the attempt runs.
+pub(crate) async fn knows_pauses(client: &Client) -> bool {
+    knows(client, Version::V8).await
 }
 
 /// Returns the reason for a pause if the cluster is too old for this action.
@@ -38,4 +37,13 @@ pub(crate) async fn obstacle(client: &Client, action: &StepAction) -> Option<Str
     };
     let is_old = client.speaks(Version::V9).await == Ok(false);
     is_old.then(|| format!("{what} needs cluster version 9; upgrade all nodes"))
+}
+
+async fn knows(client: &Client, version: Version) -> bool {
+    loop {
+        match client.speaks(version).await {
+            Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+            answer => return answer == Ok(true),
+        }
+    }
 }

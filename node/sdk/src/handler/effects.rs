@@ -8,6 +8,7 @@ use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
 use protocol::state::{TaskEffect, key_hash};
 use protocol::wire::MAX_VALUE;
 
+use crate::handler::conversions::wrappable;
 use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
 
@@ -217,6 +218,8 @@ impl From<EffectError> for TaskError {
         Self::mistake(error.to_string())
     }
 }
+
+wrappable!(EffectError);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! The running of a task: the handler, what it gets, and what it reports.
 
 pub mod allocation;
+pub mod conversions;
 pub mod effects;
 pub mod exec;
 pub mod gpus;
@@ -8,6 +9,7 @@ pub mod janitor;
 pub mod journal;
 pub mod lease;
 pub mod lost_attempt;
+mod newer_input;
 pub(crate) mod open_steps;
 pub mod outputs;
 pub mod reports;

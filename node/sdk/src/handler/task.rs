@@ -29,8 +29,12 @@ use protocol::state::Suspension;
 use protocol::text::abridged;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
+use crate::compat::steps::knows_pauses;
+use crate::handler::conversions::IntoTaskError;
 use crate::handler::lost_attempt::LostAttempt;
+use crate::handler::newer_input::is_newer;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::{Fault, TaskError};
 
@@ -60,7 +64,8 @@ use crate::handler::task_error::{Fault, TaskError};
 /// # drop(builder);
 /// ```
 ///
-/// [`#[task]`](attr.task.html) creates a handler from a function. Implement this trait for a handler that has state.
+/// [`#[task]`](attr.task.html) creates a handler from a function. Implement this trait for a handler that is generic, or that
+/// must [recover](Self::recover).
 ///
 /// Input and output are sent as JSON. For plain bytes, implement [`RawHandler`].
 #[diagnostic::on_unimplemented(
@@ -152,16 +157,24 @@ pub trait RawHandler: Send + Sync + 'static {
 pub trait Returned {
     /// The output that the submitter receives.
     type Output;
+    /// The error of the function.
+    type Error;
 
     /// Converts the error into a [`TaskError`].
-    fn returned(self) -> Result<Self::Output, TaskError>;
+    fn returned<Via>(self) -> Result<Self::Output, TaskError>
+    where
+        Self::Error: IntoTaskError<Via>;
 }
 
-impl<T, E: Into<TaskError>> Returned for Result<T, E> {
+impl<T, E> Returned for Result<T, E> {
     type Output = T;
+    type Error = E;
 
-    fn returned(self) -> Result<T, TaskError> {
-        self.map_err(Into::into)
+    fn returned<Via>(self) -> Result<T, TaskError>
+    where
+        E: IntoTaskError<Via>,
+    {
+        self.map_err(E::into_task_error)
     }
 }
 
@@ -172,16 +185,19 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             let input = match decode::<H::Input>(&payload) {
-                Err(error) if !cx.has_steps() && !cx.is_child() && !cx.undoes_step() => {
-                    return Err(TaskError::fatal(format!("cannot decode the payload: {error}")));
+                Ok(input) => Ok(input),
+                Err(error) => {
+                    let is_newer = decode::<Value>(&payload).is_ok_and(|input| is_newer::<H::Input>(&input, &error));
+                    if !waits_for_other_code(cx, is_newer).await {
+                        return Err(TaskError::fatal(format!("cannot decode the payload: {error}")));
+                    }
+                    Err(error)
                 }
-                decoded => decoded,
             };
             // This comes before a pause, because the attempt after a pause has no previous one.
             if let Some(previous) = cx.previous().await {
                 self.0.recover(cx, &previous).await?;
             }
-            // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
             let input = input.map_err(|error| {
                 let remedy = format!("`tenure task resume {} --input VALUE`", cx.task());
                 unreadable("", "the input", &error, &remedy)
@@ -195,6 +211,13 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
         }
         .boxed()
     }
+}
+
+/// Returns true if an input that does not fit pauses its task instead of failing it.
+async fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
+    // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
+    let is_in_workflow = cx.has_steps() || cx.is_child() || cx.undoes_step();
+    is_in_workflow || (is_newer && cx.may_repeat && knows_pauses(cx.client()).boxed().await)
 }
 
 /// Returns the pause of a task whose code cannot read a stored value. The step is empty for the input of the task.

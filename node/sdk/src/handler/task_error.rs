@@ -1,6 +1,7 @@
 //! The error with which a handler ends an attempt.
 
 use std::any::Any;
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,9 +21,12 @@ use protocol::state::Suspension;
 /// # assert!(parse("7").is_ok());
 /// ```
 ///
-/// Any error type converts into a retryable failure, so `?` works in handlers. For a permanent failure, use
-/// [`TaskError::fatal`]. `TaskError` itself does not implement `Error`, because this conversion would then be
-/// ambiguous.
+/// `?` turns any error type, an error of `anyhow`, a `Box<dyn Error>` or a text into a retryable failure, whose message
+/// has the causes, too. For that, `TaskError` does not implement `Error` itself. For a permanent failure, use
+/// [`TaskError::fatal`].
+///
+/// A `TaskError` keeps its meaning inside an `anyhow::Error` or a `Box<dyn Error + Send + Sync>`, if `?` or `into` has put
+/// it there. `anyhow!` and `bail!` do the same.
 #[derive(Clone, Debug, Eq)]
 pub struct TaskError {
     message: String,
@@ -116,7 +120,7 @@ impl TaskError {
         &self.message
     }
 
-    /// Returns true if another attempt may succeed. This holds for every error that the operator `?` has converted.
+    /// Returns true if another attempt may succeed. This holds for every error of another crate that `?` has converted.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.next != Next::None
@@ -149,6 +153,10 @@ impl TaskError {
         Self::retry(format!("the handler panicked: {}", actors::panic_message(&*panic)))
     }
 
+    pub(super) fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     pub(crate) fn at(self, step: &str) -> Self {
         Self { step: Some(step.into()), ..self }
     }
@@ -172,8 +180,8 @@ impl PartialEq for TaskError {
     }
 }
 
-impl<E: std::error::Error> From<E> for TaskError {
-    fn from(error: E) -> Self {
-        Self::retry(error.to_string())
+impl fmt::Display for TaskError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
     }
 }

@@ -19,6 +19,7 @@ use super::order;
 use super::tries::Tries;
 use super::turn::{Turn, is_finished, lost_right, undo_task};
 use crate::error::Error;
+use crate::handler::conversions::IntoTaskError;
 use crate::handler::journal::StepCx;
 use crate::handler::open_steps::Phase;
 use crate::handler::task::{TaskHandler, decode};
@@ -107,6 +108,20 @@ impl TaskCx {
         F: Future<Output = Result<T, TaskError>> + Send + 'a,
     {
         Step { cx: self, name: name.into(), code: boxed(code), undo: None, tries: None }
+    }
+
+    /// Does the same as [`Self::step`] for code with any error that a task may return, such as one of `anyhow`.
+    pub fn try_step<'a, T, E, F, Via>(
+        &'a self,
+        name: impl Into<String>,
+        code: impl FnOnce(&'a StepCx) -> F + Send + 'a,
+    ) -> Step<'a, T>
+    where
+        T: Serialize + DeserializeOwned + Send + 'a,
+        E: IntoTaskError<Via>,
+        F: Future<Output = Result<T, E>> + Send + 'a,
+    {
+        self.step(name, move |step| async move { code(step).await.map_err(E::into_task_error) })
     }
 
     /// Returns the [once key](StepCx::once_key) of the step with this name, for example for the input of its undo task.

@@ -10,6 +10,7 @@ use super::inputs::Inputs;
 use super::places;
 use super::stored::Stored;
 use crate::error::{Error, TaskEnd};
+use crate::handler::conversions::wrappable;
 use crate::handler::task_error::TaskError;
 use crate::steps::order;
 use crate::steps::turn::{Turn, quoted};
@@ -52,6 +53,8 @@ impl From<ChildError> for TaskError {
         Self::stored(&error.step, error.to_string())
     }
 }
+
+wrappable!(ChildError);
 
 /// The reader of the outcomes of one step's children.
 pub(in crate::steps) struct Reader<T> {

@@ -1,0 +1,44 @@
+//! Tells the input of newer code from a wrong one. During a deployment, the first must wait for a newer worker.
+
+use serde::de::DeserializeOwned;
+use serde_json::{Error, Value};
+
+/// Returns true if `input`, whose text gave this error as a `T`, has a further variant, field or parameter.
+pub(super) fn is_newer<T: DeserializeOwned>(input: &Value, error: &Error) -> bool {
+    let error = error.to_string();
+    let has_second_parameter = |list: &Vec<Value>| list.len() > 1 && T::deserialize(&list[0]).is_ok();
+    ADDITIONS.iter().any(|words| error.starts_with(words)) || input.as_array().is_some_and(has_second_parameter)
+}
+
+/// The beginnings of serde's errors, which have no codes. In valid JSON, only the further elements of a tuple can trail.
+const ADDITIONS: [&str; 3] = ["unknown variant", "unknown field", "trailing characters"];
+
+#[cfg(test)]
+mod tests {
+    use std::ops::{Bound, Range};
+
+    use super::*;
+
+    fn waits<T: DeserializeOwned>(text: &str) -> bool {
+        let error = serde_json::from_str::<T>(text).map(drop).unwrap_err();
+        is_newer::<T>(&text.parse().unwrap(), &error)
+    }
+
+    #[test]
+    fn an_addition_is_newer() {
+        assert!(waits::<Bound<u8>>(r#"{"Near": 1}"#));
+        assert!(waits::<Range<u8>>(r#"{"start": 1, "end": 5, "step": 2}"#));
+        assert!(waits::<(u8, u8)>("[1, 2, 3]"));
+        assert!(waits::<String>(r#"["ada", true]"#));
+        assert!(waits::<Vec<u8>>("[[1, 2], true]"));
+    }
+
+    #[test]
+    fn a_wrong_or_missing_value_is_not() {
+        assert!(!waits::<u8>(r#""unknown variant""#));
+        assert!(!waits::<Range<u8>>(r#"{"start": 1}"#));
+        assert!(!waits::<(u8, u8)>("[1]"));
+        assert!(!waits::<u8>("[1]"));
+        assert!(!waits::<String>("[1, 2]"));
+    }
+}
