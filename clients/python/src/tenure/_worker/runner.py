@@ -290,7 +290,9 @@ class Runner:
     def _await_work(self, attempt: Attempt, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
-        while (attempt._is_in_step or not Work.of(attempt).has_ended()) and not self._is_ending and now() < end:
+        while (attempt._is_in_step or not Work.of(attempt).has_ended()) and not self._is_ending:
+            if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
+                break
             time.sleep(WORK_PAUSE)
         self._report(outcome)
 
@@ -402,5 +404,5 @@ def _news_of(job: Job) -> Iterator[Message]:
 #: Time in seconds between two looks at the work of a stopped attempt.
 WORK_PAUSE = 0.05
 
-#: Time in seconds after which these looks end. The supervisor gives up an attempt without resources long before.
+#: Time in seconds after which these looks end, unless the supervisor is going to end the process.
 WORK_TIMEOUT = 30.0
