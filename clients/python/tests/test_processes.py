@@ -63,7 +63,7 @@ class Children(RealCluster):
 
     def test_a_task_that_crashes_fails_alone_with_the_signal(self) -> None:
         self.worker()
-        neighbours = [self.client.submit("gate", name, retries=0) for name in "abc"]
+        neighbours = [self.client.submit("gate", name, retries=0, timeout=60) for name in "abc"]
         for name in "abc":
             self.begun(name)
         crash = self.client.submit("crash", retries=1)
@@ -176,8 +176,23 @@ class Stops(RealCluster):
         self.open_gate()
         assert neighbour.result(60) == pid
 
-    def test_a_stubborn_function_ends_before_the_next_one_of_its_key_and_costs_its_neighbour_no_retry(self) -> None:
+    def test_a_stubborn_function_outlasts_its_neighbour_while_a_fresh_process_takes_new_tasks(self) -> None:
         self.worker()
+        neighbour = self.client.submit("gate", "a", at_most_once=True)
+        pid = self.begun("a")
+        task = self.client.submit("stubborn", "b", one_per="key")
+        self.begun("b")
+        self.client.submit("gate", "c", one_per="key")
+        task.cancel()
+        self.until(lambda: f"waits for {neighbour.id}#1" in self.tenure("task", "logs", task.id))
+        assert self.client.submit("pid").result(60) != pid and not (self.folder / "c").exists()
+        self.open_gate()
+        assert neighbour.result(60) == pid
+        self.begun("c")
+        assert not is_alive(pid)
+
+    def test_a_stubborn_function_ends_before_the_next_one_of_its_key_and_costs_its_neighbour_no_retry(self) -> None:
+        self.worker("--stop-wait", "0")
         neighbour = self.client.submit("gate", "a", retries=0)
         task = self.client.submit("stubborn", "b", one_per="key")
         pid = self.begun("b")

@@ -14,7 +14,7 @@ from ._worker.offer import offer_of
 from ._worker.pool import Plan
 from ._worker.reports import Notes
 from ._worker.signals import draining
-from ._worker.supervisor import SLOTS, Supervisor, process_plan
+from ._worker.supervisor import SLOTS, STOP_WAIT, Supervisor, process_plan
 from .client import Client
 from .tasks import SERVED, by_kind
 
@@ -25,6 +25,7 @@ class Worker:
     Without ``processes``, they run in threads of this process, at most ``slots`` at the same time. Such a function can
     only be asked to stop. With ``processes``, so many children import the modules of the functions, and each has
     ``slots`` threads, by default one. A child is renewed after ``max_tasks`` tasks, or above ``max_memory`` bytes.
+    Before a child is killed to stop a function, its other functions get up to ``stop_wait`` seconds to finish.
 
     The worker offers the ``resources`` once, for all of its processes. ``gpu_ids`` names its GPUs. Only with
     ``processes`` does a task get variables such as ``CUDA_VISIBLE_DEVICES``. In a thread, it must read
@@ -41,6 +42,7 @@ class Worker:
         processes: int | None = None,
         max_tasks: int | None = None,
         max_memory: int | None = None,
+        stop_wait: float = STOP_WAIT,
         client: Client | None = None,
         ttl: float = 10.0,
         name: str | None = None,
@@ -53,7 +55,12 @@ class Worker:
         if processes is not None:
             limits = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
             plan = process_plan(
-                modules.sources_of(known), sorted(known), takes_all=False, processes=processes, **limits
+                modules.sources_of(known),
+                sorted(known),
+                takes_all=False,
+                processes=processes,
+                stop_wait=stop_wait,
+                **limits,
             )
         elif max_tasks is None and max_memory is None:
             plan = Plan(lambda listener, *_: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)

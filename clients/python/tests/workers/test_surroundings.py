@@ -91,7 +91,7 @@ class Surroundings(RealCluster):
         def await_next(kind: str) -> None:
             self.client.submit("tenure.echo", 1, one_per=kind).result(60)
 
-        self.worker("--slots", "8")
+        self.worker("--stop-wait", "0", "--slots", "8")
         neighbour = self.client.submit("in_program", "neighbour")
         program = self.begun("neighbour")
         stop("with_services")
@@ -111,12 +111,13 @@ class Surroundings(RealCluster):
 
     def test_an_attempt_with_a_time_limit_does_not_wait_for_a_process(self) -> None:
         self.worker()
-        task = self.client.submit("gate", "a", timeout=5, retries=0)
-        self.begun("a")
+        task = self.client.submit("gate", "a", timeout=15, retries=0)
+        first = self.begun("a")
         self.client.submit("crash_once")
-        self.until(lambda: "no process of the worker is ready" in self.said())
+        self.until(lambda: self.begun("a") != first)
         self.open_gate()
         task.result(60)
+        assert task.status()["attempts"] == 2
 
     def test_a_task_is_not_fetched_while_its_process_starts(self) -> None:
         hook = "import os\nif os.path.exists('hold'): jobs.begin('starting'); jobs.wait_for('go')"

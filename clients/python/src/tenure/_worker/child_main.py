@@ -18,7 +18,7 @@ from .._processes.marks import marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals
 from .job import Job
-from .messages import Broken, Channel, Interrupt, Leftovers, Memory, Message, Outcome, Setup, Start
+from .messages import Alive, Broken, Channel, Interrupt, Leftovers, Memory, Message, Outcome, Ping, Setup, Start
 from .runner import Runner
 from .work import Work, raise_stopped
 
@@ -52,7 +52,7 @@ class _ProcessRunner(Runner):
     owns_process = True
 
     def __init__(self, channel: Channel, named: list[ModuleType], orders: list[Message], setup: Setup) -> None:
-        super().__init__(channel, {}, setup.async_max)
+        super().__init__(channel, {}, setup.async_max, setup.children)
         self._named = named
         self._setup = setup
         #: The messages that have come with the setup.
@@ -96,7 +96,16 @@ class _ProcessRunner(Runner):
             _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
+        if isinstance(message, Ping):
+            self._answer_ping()
         super().handle(message)
+
+    def _answer_ping(self) -> None:
+        """Name the functions in threads, and let the event loop name the others, which it cannot if it is blocked."""
+        jobs, loop = self.jobs.copy(), self._loop
+        self.channel.send(Alive([fence for fence, job in jobs.items() if job.thread is not None or loop is None]))
+        if loop is not None:
+            loop.loop.call_soon_threadsafe(self.channel.send, Alive(list(jobs)))
 
     def end(self, outcome: Outcome) -> None:
         if self._has_gpus and (mark := self._setup.mark):

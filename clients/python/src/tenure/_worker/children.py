@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import select
+import selectors
 import signal
 import socket
 import subprocess
@@ -40,6 +41,7 @@ class Child:
         #: Set when no other child will get its resources, so its end need not wait for programs of other users.
         self.is_last = threading.Event()
         self._channel = Channel(end)
+        end.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
         self._listener = listener
         self._sending = threading.Lock()
         #: The messages that leave with the next ones.
@@ -73,9 +75,7 @@ class Child:
                 self._backlog += data
                 return
             try:
-                rest = data[self._channel.socket.send(data, socket.MSG_DONTWAIT) :]
-            except BlockingIOError:
-                rest = data
+                rest = data[self._send_some(data) :]
             except OSError:  # The child has ended.
                 return
             if rest:
@@ -89,8 +89,11 @@ class Child:
 
     def _read(self) -> str:
         """Pass messages on until the child has ended, and return how it has."""
-        while (messages := self._channel.receive()) is not None:
-            self._listener.hear(self, messages)
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._channel.socket, selectors.EVENT_READ)
+            while (messages := self._channel.receive()) is not None:
+                self._listener.hear(self, messages)
+                selector.select()
         return "has ended"
 
     def _serve(self) -> None:
@@ -111,7 +114,18 @@ class Child:
             if not data:
                 return
             with self._channel.sending, suppress(OSError):
-                self._channel.socket.sendall(data)
+                rest = memoryview(data)
+                while rest := rest[self._send_some(rest) :]:
+                    with selectors.DefaultSelector() as selector:
+                        selector.register(self._channel.socket, selectors.EVENT_WRITE)
+                        selector.select()
+
+    def _send_some(self, data: bytearray | memoryview) -> int:
+        """Return the number of bytes that the socket has taken."""
+        try:
+            return self._channel.socket.send(data)
+        except BlockingIOError:
+            return 0
 
     def _stop_reading(self) -> None:
         """End the messages after those that have arrived. A process that the child has forked may keep the socket."""

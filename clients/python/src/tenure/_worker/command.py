@@ -18,14 +18,15 @@ from ..client import Client
 from ..errors import TenureError
 from .cores import cores
 from .offer import offer_of
+from .pool import WRITING
 from .reports import Notes
 from .signals import draining
-from .supervisor import Supervisor, process_plan
+from .supervisor import STOP_WAIT, Supervisor, process_plan
 
 
 def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
     """Run the tasks of these modules with the parsed options, and return the exit code."""
-    limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory")}
+    limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
     plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
     notes = Notes(event=_say, routine=(lambda lines: None) if options["quiet"] else _say_all)
     try:
@@ -71,6 +72,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--max-tasks", type=_count, metavar="N", help="renew a process after this many tasks")
     add(
         "--max-memory", type=_size, metavar="SIZE", help="renew a process that has more memory after a task, as in 2GiB"
+    )
+    add(
+        "--stop-wait",
+        type=_amount,
+        default=STOP_WAIT,
+        metavar="SECONDS",
+        help="time for the other tasks of a process before it is killed to stop one [default: %(default)s]",
     )
     add("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
     add("--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need")
@@ -132,6 +140,6 @@ def _say(line: str, keep: str = "") -> None:
 
 
 def _say_all(lines: list[str], keep: str = "") -> None:
-    with suppress(OSError):  # The terminal is gone, or the disk is full.
+    with WRITING, suppress(OSError):  # The terminal is gone, or the disk is full.
         sys.stderr.write("".join(f"{printable(line, keep)}\n" for line in lines))
         sys.stderr.flush()

@@ -6,6 +6,7 @@ import random
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -58,6 +59,11 @@ class Link:
         return bool(self.registered.get("knows_parents"))
 
     @property
+    def knows_stopping(self) -> bool:
+        """True if the present node waits for a stopped attempt as long as heartbeats list it in ``stopping``."""
+        return bool(self.registered.get("knows_stopping"))
+
+    @property
     def lent_max(self) -> int:
         """The number of attempts that may wait without a slot."""
         return LENT_MAX if self.knows_parents else OLD_LENT_MAX if self.can_move else 0
@@ -69,11 +75,22 @@ class Link:
 
     def is_pending(self, task: str) -> bool:
         """Return true if the present node says that a task waits for an attempt."""
+        return self.read_task(task).get("state") == "pending"
+
+    def read_task(self, task: str) -> dict[str, Any]:
+        """Return the fields of a task, or none if the present node does not tell them."""
         try:
             answer = self._http.send("GET", f"/v1/tasks/{task}", node=self.node, timeout=self.ttl / 4, once=True)
-            return bool(answer.json()["state"] == "pending")
+            return dict(answer.json())
         except TenureError:
-            return False
+            return {}
+
+    def acknowledge(self, task: str) -> None:
+        """Try to tell the cluster that it may drop a task that is done."""
+        with suppress(TenureError):
+            self._http.send(
+                "POST", "/v1/tasks:acknowledge", {"tasks": [task]}, node=self.node, timeout=self.ttl / 4, once=True
+            )
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
         """Send a request to the present node."""

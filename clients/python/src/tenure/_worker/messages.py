@@ -88,6 +88,10 @@ class Interrupt(NamedTuple):
     fence: int
 
 
+class Ping(NamedTuple):
+    """Ask which functions can go on."""
+
+
 class Answer(NamedTuple):
     """The end of a :class:`Request`."""
 
@@ -165,6 +169,12 @@ class Awaited(NamedTuple):
 
     fence: int
     task: str | None
+
+
+class Alive(NamedTuple):
+    """An answer to :class:`Ping`: the threads or the event loop of these attempts can run."""
+
+    fences: list[int]
 
 
 class Request(NamedTuple):
@@ -257,6 +267,8 @@ Message = Union[
     Leftovers,
     Overdue,
     Aborted,
+    Ping,
+    Alive,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}
@@ -314,6 +326,8 @@ class Channel:
         """Wait for bytes, and return the messages that they complete. Returns ``None`` if the other side has ended."""
         try:
             data = self.socket.recv(READ_MAX)
+        except BlockingIOError:  # The end of the supervisor does not wait.
+            return []
         except OSError:
             return None
         if not data:

@@ -36,7 +36,8 @@ class Registration:
         self._changed = pool.changed
         self._notes = notes
         self._batches = Batches(self._expected_results)
-        self._reports = Reports(self.link, notes, self._batches, self._has_no_lease, self._forget)
+        on_abort = pool.call_abort_hooks if pool.ready and pool.ready.has_abort_hooks else None
+        self._reports = Reports(self.link, notes, self._batches, self._has_no_lease, self._forget, on_abort)
         #: The attempts whose reports are not answered.
         self._held: dict[int, Run] = {}
         self._last_fence = 0
@@ -301,8 +302,11 @@ class Registration:
             asked = now()
             # The node lets others begin soon after a heartbeat has left an attempt out.
             runs = {run.start.fence: run for run in self._running()}
-            progress = [run.progress._asdict() for run in runs.values() if run.progress]
+            progress = [shown._asdict() for run in runs.values() if (shown := run.notice or run.progress)]
             body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
+            stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
+            if stopping and self.link.knows_stopping:
+                body["stopping"] = stopping
             try:
                 left = max(0.01, self._stop_at - asked - wait)
                 patience = min(left, self._ttl / 5) if self.link.can_move else left
@@ -325,6 +329,8 @@ class Registration:
 
     def _outlast(self) -> bool:
         """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease."""
+        with self._changed:  # The node waits for a stopped attempt only during the lease, also for a survivor.
+            self._pool.stop([run for run in self._running() if run.is_stopped], self._stop_at + self._margin - now())
         while self.link.can_move:
             self._stop_late()
             with self._changed:
@@ -337,7 +343,7 @@ class Registration:
                     break
                 self.link.is_settled.clear()
             # A move hands the other attempts back, so their functions must have ended.
-            if any(run.is_given_up and now() < (run.kill_at or 0.0) + KILL_TIME for run in self._running()):
+            if any(run.is_given_up and now() < run.kill_by + KILL_TIME for run in self._running()):
                 self._is_lost.wait(0.05)
             elif not self._move(self._stop_at + min(left), is_late=True):
                 break
@@ -362,8 +368,8 @@ class Registration:
         with self._changed:
             for run in runs:
                 run.moves_at_stop = self.link.moves
-            self._pool.stop(runs, min(GRACE, self._ttl / 2))
-        # The node answers at once as long as a heartbeat names such an attempt.
+            self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=self.link.knows_stopping)
+        # An older node answers at once as long as a heartbeat names such an attempt.
         self._is_lost.wait(min(0.1, self._ttl / 20))
 
     def _move(self, until: float, is_late: bool = False) -> bool:

@@ -22,7 +22,7 @@ from .._http import may_pass
 from ..errors import Lost, NotFound, TenureError, Unavailable
 from .batches import Batches
 from .link import Link, Moved
-from .messages import PLACE, Answer, Done, Failed, Outcome, Request, Suspension
+from .messages import PLACE, Aborted, Answer, Done, Failed, Outcome, Request, Suspension
 from .pool import Run
 
 
@@ -58,11 +58,13 @@ class Reports:
         results: Batches,
         is_lost: Callable[[], bool],
         on_end: Callable[[list[Run]], None],
+        on_abort: Callable[[Aborted], None] | None,
     ) -> None:
         self._link = link
         self._notes = notes
         self._is_lost = is_lost
         self._on_end = on_end
+        self._on_abort = on_abort
         self._threads = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="tenure-report")
         self._lock = threading.Lock()
         self._logs: dict[Run, _Log] = {}
@@ -118,9 +120,9 @@ class Reports:
         if isinstance(outcome, Suspension):
             self._suspend(run, outcome)
             return
-        run.has_steps = outcome.has_steps
+        run.has_steps, run.gives_way = outcome.has_steps, outcome.gives_way
         is_plain = not outcome.effects and len(outcome.output) <= PLAIN_MAX and run not in self._logs
-        if is_plain and self._link.can_move and not run.is_stopped:
+        if is_plain and self._link.can_move and not run.is_stopped and not run.gives_way:
             self._results.add(run, outcome)
         else:
             self._later(self._report, run, "complete", _result(run, outcome))
@@ -210,6 +212,8 @@ class Reports:
                     self._later(self._report, run, "complete", _result(run, done))
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
+        # The hooks around the attempt have seen any other end.
+        may_be_aborted = run.is_stopped or run.has_lost_process or verb in ("release", "complete")
         try:
             with self._lock:
                 log = self._logs.pop(run, None)
@@ -219,6 +223,10 @@ class Reports:
                 if log is not None:
                     self._flush(run, log, 0.0)
                 self._deliver(run, verb, report)
+                if verb == "complete" and not run.is_stopped:
+                    may_be_aborted = False
+                    if run.gives_way:
+                        self._link.acknowledge(run.start.task)
             elif run.needs_release and self._link.can_move:
                 self._deliver(run, "release", {"fence": run.start.fence, "message": "the worker had lost its lease"})
         except Lost as error:
@@ -227,7 +235,22 @@ class Reports:
         except Exception as error:
             self._notes.event(f"{run.start.attempt}: its result was not recorded: {error}")
         finally:
+            if may_be_aborted and self._on_abort and (aborted := self._await_abort(run)):
+                self._on_abort(aborted)
             self._on_end([run])
+
+    def _await_abort(self, run: Run) -> Aborted | None:
+        """Wait until the end of an attempt is committed. Returns a message if its task is final but not done."""
+        end = now() + COMMIT_TIMEOUT
+        while now() < end and not self._is_lost():
+            if task := self._link.read_task(run.start.task):
+                state = task["state"]
+                if state in ("pending", "done") or not run.start.attempt.endswith(f"#{task['attempts']}"):
+                    break
+                if task["is_final"]:
+                    return Aborted(tuple(run.start), state, task.get("message") or f"the task is {state}")
+            time.sleep(0.1)
+        return None
 
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
@@ -294,6 +317,9 @@ PART_MAX = 128 * 1024
 
 #: Time in seconds for which output is collected.
 LOG_PAUSE = 0.02
+
+#: Time in seconds in which the end of an attempt is expected in the state of its task.
+COMMIT_TIMEOUT = 3.0
 
 #: Length of the reason in a failure that replaces a report.
 SHORT_MESSAGE_MAX = 256

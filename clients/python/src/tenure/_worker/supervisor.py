@@ -9,7 +9,8 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from .._http import Transport, may_pass
+from .._clock import now
+from .._http import Transport, may_be_starting, may_pass
 from ..errors import TenureError
 from .children import ChildProcess
 from .messages import Ready, Setup
@@ -36,6 +37,8 @@ class Supervisor:
             raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
         if plan.children * plan.slots > SLOTS_MAX:
             raise ValueError(f"a worker may have at most {SLOTS_MAX} slots in all of its processes")
+        if not plan.stop_wait >= 0:
+            raise ValueError(f"`stop_wait` is {plan.stop_wait}, but must be at least 0")
         self._plan = plan
         self._connect = connect
         self._notes = notes
@@ -66,17 +69,9 @@ class Supervisor:
                 return
             for line in pool.ready.notes:
                 self._notes.event(line)
-            kinds, http, is_known = pool.ready.kinds, self._connect(pool.ready.settings), False
-            while not self._is_stopping.is_set():
-                try:
-                    registration = Registration(http, self._description(pool.ready, pool.slots), pool, self._notes)
-                except TenureError as error:
-                    if not is_known or not may_pass(error):
-                        raise
-                    self._notes.event(str(error))
-                    self._is_stopping.wait(0.5)
-                    continue
-                is_known, self._registration = True, registration
+            kinds, http = pool.ready.kinds, self._connect(pool.ready.settings)
+            while registration := self._register(http, self._description(pool.ready, pool.slots), pool):
+                self._registration = registration
                 self.is_registered.set()
                 self._notes.event(f"runs {', '.join(kinds)} for the node at {registration.link.node}")
                 if pool.ready.defaults and not registration.link.registered.get("knows_retries"):
@@ -85,6 +80,23 @@ class Supervisor:
                 self._await_resources(pool)
         finally:
             pool.close()
+
+    def _register(self, http: Transport, description: dict[str, Any], pool: Pool) -> Registration | None:
+        """Return a new registration, unless the worker stops. Only the first one has a time limit."""
+        end, has_waited = now() + FIRST_NODE_TIMEOUT, False
+        while not self._is_stopping.is_set():
+            try:
+                return Registration(http, description, pool, self._notes)
+            except TenureError as error:
+                if self.is_registered.is_set() and may_pass(error):
+                    self._notes.event(str(error))
+                elif not may_be_starting(error) or now() >= end:
+                    raise
+                elif not has_waited:
+                    self._notes.event(f"waits up to {FIRST_NODE_TIMEOUT:g} s for a node: {error}")
+            has_waited = True
+            self._is_stopping.wait(0.5)
+        return None
 
     def _await_resources(self, pool: Pool) -> None:
         """Wait until no function holds resources, since a new registration offers all of them."""
@@ -122,13 +134,16 @@ def process_plan(
     slots: int | None,
     max_tasks: int | None,
     max_memory: int | None,
+    stop_wait: float,
     takes_all: bool,
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
     path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
-    setup = Setup(list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all)
+    setup = Setup(
+        list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all, children=processes or 1
+    )
     return Plan(
         launch=lambda listener, is_alone, env: ChildProcess(setup._replace(is_alone=is_alone), listener, env),
         has_processes=True,
@@ -136,8 +151,15 @@ def process_plan(
         slots=slots if slots is not None else SLOTS if processes is None else 1,
         max_tasks=max_tasks,
         max_memory=max_memory,
+        stop_wait=stop_wait,
     )
 
+
+#: Time in seconds for which a worker waits for its first node.
+FIRST_NODE_TIMEOUT = 60.0
+
+#: The default of :attr:`Plan.stop_wait`. A neighbour may need a lock of the stopped function, and then never ends.
+STOP_WAIT = 3600
 
 #: Number of slots of a worker that was given neither slots nor processes.
 SLOTS = 4

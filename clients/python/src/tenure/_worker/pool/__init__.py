@@ -1,7 +1,8 @@
 """The children of a supervisor and their attempts."""
 
 from .attempts import GRACE, Pool
+from .lines import WRITING
 from .processes import Plan
 from .runs import Run
 
-__all__ = ["GRACE", "Plan", "Pool", "Run"]
+__all__ = ["GRACE", "WRITING", "Plan", "Pool", "Run"]

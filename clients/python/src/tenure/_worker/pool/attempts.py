@@ -1,7 +1,5 @@
 """The attempts in the children of a supervisor: placement, stops and crashes.
 
-A function that must stop is asked to, then interrupted, and then ended with its process.
-
 If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
 handed back, which is no failure, and their next attempts get processes of their own. There the cause fails alone.
 
@@ -13,20 +11,19 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 
 from ..._clock import now
 from ..._compat import CRASH
 from ...errors import TenureError
-from ..capture import write_all
 from ..children import EXIT_TIME, Child
 from ..messages import (
+    Aborted,
+    Alive,
     Answer,
     Awaited,
     Broken,
     Done,
     Failed,
-    Interrupt,
     Lease,
     Leftovers,
     Memory,
@@ -37,15 +34,16 @@ from ..messages import (
     Ready,
     Request,
     Start,
-    Stop,
     Suspended,
     Suspension,
     Waiting,
     unpack,
 )
 from .environments import Environments
+from .orphans import Orphans
 from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, State
 from .runs import Run
+from .stops import Stops
 from .suspects import Suspects
 
 
@@ -67,14 +65,14 @@ class Pool:
         self.has_prefetched = False
         self._plan = plan
         self._note = note
-        #: The attempts that must stop, with their children.
-        self._stopping: dict[Run, Child] = {}
         self._suspects = Suspects(shares_processes=plan.slots > 1)
         self._lease = Lease(0.0)
         self._is_open = False
         self._timers = threading.Event()
         self._processes = Processes(plan, self, self._timers)
         self._environments = Environments(plan, self._processes)
+        self._stops = Stops(plan, self._processes, self._retire)
+        self._orphans = Orphans(self._processes)
         self._children = self._processes.states
 
     def open(self, is_stopping: threading.Event) -> None:
@@ -101,6 +99,13 @@ class Pool:
                 child.is_last.set()
             self.changed.wait_for(lambda: not self._children)
         self._timers.set()
+
+    def call_abort_hooks(self, aborted: Aborted) -> None:
+        """Wait for a healthy child, and let it call the hooks."""
+        with self.changed:
+            self.changed.wait_for(lambda: self._processes.serving() or self._processes.is_closed, SLOW_START)
+            if child := self._processes.least_busy(lambda state: state.takes_plain):
+                child.send(aborted)
 
     # The caller of these methods holds `changed`.
 
@@ -160,15 +165,10 @@ class Pool:
             if state.runs:
                 child.send(lease)
 
-    def stop(self, runs: list[Run], grace: float) -> None:
-        """Ask functions to stop, and end them after this many seconds."""
+    def stop(self, runs: list[Run], grace: float, *, may_wait: bool = False) -> None:
+        """Ask functions to stop, and end them after this many seconds, or with ``may_wait`` after their neighbours."""
         for run in runs:
-            child = next((child for child, state in self._children.items() if run.start.fence in state.runs), None)
-            if child is not None and run.kill_at is None:
-                child.send(Stop(run.start.fence))
-                run.interrupt_at = now() + grace / 3 if self._plan.has_processes else None
-                self._stopping[run] = child
-            run.kill_at = min(now() + grace, run.kill_at or float("inf"))
+            self._stops.begin(run, grace, may_wait)
             self._timers.set()
 
     def recall(self, runs: list[Run], why: str, grace: float) -> None:
@@ -176,7 +176,7 @@ class Pool:
         for run in runs:
             if not run.is_stopped and not run.withheld:
                 run.recalled = why
-        self.stop(runs, grace)
+        self.stop(runs, grace, may_wait=True)
 
     # ---- children ----
 
@@ -190,6 +190,7 @@ class Pool:
                     state.runs[message.fence].withheld = message
                     self._retire(child, state)
             elif isinstance(message, (Done, Failed, Suspension)):
+                state.lines.flush(message.fence)
                 with self.changed:
                     run = self._remove(child, state, message.fence)
                 if run is not None:
@@ -206,6 +207,7 @@ class Pool:
                     self._on_news(child, state, message)
 
     def bury(self, child: Child, end: str) -> None:
+        self._children[child].lines.flush()
         with self.changed:
             state = self._children.pop(child)
             self._processes.admit()
@@ -217,11 +219,13 @@ class Pool:
                 if state.expected is not None:
                     self._suspects.note(state.expected, False)
             for run in runs:
-                self._stopping.pop(run, None)
+                self._stops.forget(run)
+                run.has_lost_process = not run.withheld
                 if not run.withheld and (len(runs) > 1 or self._plan.slots > 1 or not state.is_ready):
                     self._suspects.note(run.start.task, state.is_ready)
             self._timers.set()
             self.changed.notify_all()
+        orphans = []
         for run in runs:
             if run.withheld:
                 run.end(run.withheld)
@@ -231,17 +235,30 @@ class Pool:
                 cause = (state.broken or f"it {end}").strip().rpartition("\n")[2]
                 why = f"the worker cannot start a process with its resources: {cause}"
                 run.end(Failed(run.start.fence, why, trace=state.broken or ""))
-            elif state.is_killed:
-                run.owner.hand_back(run, "its process was ended to stop another task")
-            elif len(runs) > 1 or not state.is_ready:
-                run.owner.hand_back(run, f"the process of {len(runs)} tasks {end}")
+            elif state.is_killed or len(runs) > 1 or not state.is_ready:
+                orphans.append(run)
             else:
                 run.end(Failed(run.start.fence, f"{CRASH}{end}"))
+        why = (
+            "its process was ended to stop another task"
+            if state.is_killed
+            else f"the process of {len(runs)} tasks {end}"
+        )
+        self._hand_back_soon(orphans, why, are_suspects=state.is_ready and not state.env)
         if self._is_open and state.broken is not None:
             for line in f"a process cannot start: {state.broken}".splitlines():
                 self._note(line)
         elif self._is_open and not runs and state.exit_at is None and not state.is_killed:
             self._note(f"a process without a task {end}")
+
+    def _hand_back_soon(self, runs: list[Run], why: str, *, are_suspects: bool) -> None:
+        with self.changed:
+            for run in runs:
+                self._orphans.add(run, why)
+            returning = [run.start for run in runs if run.start.may_repeat and not self._lease.is_draining]
+            if are_suspects and self._plan.has_processes and any(start.timeout for start in returning):
+                self._processes.expect_suspects(len(returning))
+        self._timers.set()
 
     def _on_output(self, state: State, output: Output) -> None:
         with self.changed:
@@ -250,8 +267,7 @@ class Pool:
         if run is not None:
             run.owner.write(run, output.data)
         if output.stream is not None:
-            with suppress(OSError):  # The terminal is gone, or the disk is full.
-                write_all(output.stream, output.data)
+            state.lines.write(output.fence, output.stream, output.data)
 
     def _on_news(self, child: Child, state: State, message: Message) -> None:
         if isinstance(message, Ready):
@@ -267,9 +283,12 @@ class Pool:
             state.runs[message.fence].progress = message
         elif isinstance(message, Awaited) and message.fence in state.runs:
             state.runs[message.fence].awaited = message.task
+        elif isinstance(message, Alive):
+            for fence in state.runs.keys() & message.fences:
+                state.runs[fence].alive_at = now()
         elif isinstance(message, Overdue) and (run := state.runs.get(message.fence)) and not run.is_stopped:
             run.ending = unpack(message.outcome)
-            self.stop([run], GRACE)
+            self.stop([run], GRACE, may_wait=True)
         elif isinstance(message, (Waiting, Suspended)) and (run := state.runs.get(message.fence)):
             state.waiting -= run.is_waiting
             if isinstance(message, Waiting):
@@ -285,7 +304,7 @@ class Pool:
         if run is not None:
             state.waiting -= run.is_waiting
             run.awaited = None
-            self._stopping.pop(run, None)
+            self._stops.forget(run)
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
             if state.env:
@@ -310,35 +329,21 @@ class Pool:
             with self.changed:
                 if self._processes.is_closed and not self._children:
                     return
-                abandoned = self._enforce_stops()
+                abandoned = self._stops.enforce()
+                for run, child in abandoned:
+                    self._remove(child, self._children[child], run.start.fence)
                 self._processes.tick()
+                orphans = self._orphans.take_due(self._lease.is_draining)
                 is_slow = self._processes.find_slow_starts()
                 is_exiting = any(state.exit_at is not None for state in self._children.values())
-                has_timers = bool(self._stopping) or is_exiting
+                has_timers = bool(self._stops or self._orphans) or is_exiting
             if is_slow:
                 self._note(f"a process is still importing its modules or calling its hooks after {SLOW_START:g} s")
-            for run in abandoned:
+            for run, why in orphans:
+                run.owner.hand_back(run, why)
+            for run, _ in abandoned:
                 run.end(Failed(run.start.fence, "it did not stop, and its thread cannot be ended"))
             self._timers.wait(TICK if has_timers else LAUNCH_PAUSE)
-
-    def _enforce_stops(self) -> list[Run]:
-        """Take the steps that are due against functions that must stop. Returns the attempts that are given up."""
-        abandoned = []
-        for run, child in list(self._stopping.items()):
-            state = self._children[child]
-            if run.interrupt_at is not None and run.interrupt_at <= now():
-                run.interrupt_at = None
-                child.send(Interrupt(run.start.fence))
-                self._retire(child, state)  # An exception at any place may leave the state of a library broken.
-            if run.kill_at is None or run.kill_at > now():
-                continue
-            if self._plan.has_processes:
-                del self._stopping[run]
-                self._processes.kill(child)
-            elif not run.start.resources or self._processes.is_closed:  # Resources are held until the thread ends.
-                self._remove(child, state, run.start.fence)
-                abandoned.append(run)
-        return abandoned
 
 
 #: Time in seconds from the order to stop a function to the end of its process.

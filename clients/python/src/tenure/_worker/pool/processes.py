@@ -12,6 +12,7 @@ from ..messages import (
     Broken,
     Exit,
 )
+from .lines import Lines
 from .runs import Run
 
 
@@ -27,6 +28,8 @@ class Plan:
     slots: int
     max_tasks: int | None = None
     max_memory: int | None = None
+    #: Time in seconds for which the end of a process with a stopped function waits for its other functions.
+    stop_wait: float = 0.0
 
 
 @dataclass(eq=False)
@@ -60,6 +63,9 @@ class State:
     spare_until: float = float("inf")
     #: The reason why it cannot start.
     broken: str | None = None
+    #: The earliest time of its next ping.
+    ping_at: float = 0.0
+    lines: Lines = field(default_factory=Lines)
 
     @property
     def is_extra(self) -> bool:
@@ -70,6 +76,10 @@ class State:
     def takes_plain(self) -> bool:
         """True if it takes attempts without variables."""
         return not self.is_retiring and not self.env
+
+    @property
+    def takes_suspects(self) -> bool:
+        return self.is_apart and self.exit_at is None and not self.is_killed
 
     @property
     def is_serving(self) -> bool:
@@ -152,13 +162,16 @@ class Processes:
 
     def apart(self) -> Child | None:
         """Return a process for a suspect. If there are many, they share some, and each crash divides them further."""
+        is_full = sum(state.takes_suspects for state in self.states.values()) >= APART_MAX
+        spare = self.least_busy(lambda state: state.takes_suspects and state.is_ready and not state.runs)
+        return spare or (self.least_busy(lambda state: state.takes_suspects) if is_full else self.launch(is_apart=True))
 
-        def is_open(state: State) -> bool:
-            return state.is_apart and state.exit_at is None and not state.is_killed
-
-        is_full = sum(map(is_open, self.states.values())) >= APART_MAX
-        spare = self.least_busy(lambda state: is_open(state) and state.is_ready and not state.runs)
-        return spare or (self.least_busy(is_open) if is_full else self.launch(is_apart=True))
+    def expect_suspects(self, count: int) -> None:
+        """Start the processes that so many suspects will need."""
+        present = [state for state in self.states.values() if state.takes_suspects]
+        missing = min(count - sum(not state.runs for state in present), APART_MAX - len(present))
+        for _ in range(0 if self.is_closed else missing):
+            self.launch(is_apart=True)
 
     def find_slow_starts(self) -> bool:
         """Return true if the start of another child has become slow."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import inf
 from typing import Protocol
 
 from ..._clock import now
@@ -68,11 +69,21 @@ class Run:
     awaited: str | None = None
     #: The times of the next steps against a function that must stop.
     interrupt_at: float | None = None
-    kill_at: float | None = None
+    kill_at: float = inf
+    #: The time after which the end of its process waits for no neighbour.
+    kill_by: float = inf
+    #: The text about that wait, which replaces its progress.
+    notice: Progress | None = None
+    #: The last time at which its child has said that it can go on.
+    alive_at: float = -inf
+    #: True if its process has ended before its function.
+    has_lost_process: bool = False
+    #: True if the cluster may drop its result early.
+    gives_way: bool = False
 
     @property
     def is_stopped(self) -> bool:
-        return self.kill_at is not None
+        return self.kill_at < inf
 
     @property
     def is_waiting(self) -> bool:

@@ -1,0 +1,104 @@
+"""The rules of a supervisor for stops, lines, its first node and the ends of tasks."""
+
+from __future__ import annotations
+
+import socket
+import threading
+import unittest
+from typing import Any
+from unittest import mock
+
+from test_cluster import Cluster, double
+
+import tenure
+from tenure._worker.children import Child
+from tenure._worker.messages import Channel, Done, Start
+from tenure._worker.pool import Plan, Run, lines, stops
+from tenure._worker.pool.processes import State
+from tenure._worker.reports import Reports
+from tenure.testing import _running
+
+
+def run_of(fence: int) -> Run:
+    return Run(Start(fence, f"t{fence}", f"t{fence}#1", "kind", "key", b"", None, None), mock.Mock())
+
+
+class Stops(unittest.TestCase):
+    def setUp(self) -> None:
+        patch = mock.patch.object(stops, "now", return_value=0.0)
+        self.clock = patch.start()
+        self.addCleanup(patch.stop)
+        self.runs = {fence: run_of(fence) for fence in (1, 2, 3)}
+        self.processes = mock.Mock(states={mock.Mock(): State(False, runs=self.runs)})
+        self.stops = stops.Stops(Plan(mock.Mock(), True, 1, 2, stop_wait=100), self.processes, mock.Mock())
+        self.stops.begin(self.runs[1], 3, may_wait=True)
+        assert not self.is_killed_at(4)
+
+    def is_killed_at(self, time: float) -> Any:
+        self.clock.return_value = time
+        self.stops.enforce()
+        return self.processes.kill.called
+
+    def test_stuck_neighbours_are_not_awaited(self) -> None:
+        self.runs[2].alive_at = 10
+        assert not self.is_killed_at(24) and self.is_killed_at(25)
+
+    def test_the_wait_has_a_bound(self) -> None:
+        self.runs[2].alive_at = 100
+        assert not self.is_killed_at(102) and self.is_killed_at(103)
+
+    def test_the_end_of_the_lease_overrides_the_wait(self) -> None:
+        self.stops.begin(self.runs[1], 1, may_wait=False)
+        self.stops.begin(self.runs[1], 3, may_wait=True)
+        assert self.is_killed_at(5)
+
+    def test_ancestors_of_the_late_task_are_not_awaited(self) -> None:
+        for fence in (2, 3):
+            assert not self.is_killed_at(5)
+            self.runs[fence].is_parent, self.runs[fence].awaited = True, f"t{fence - 1}"
+        assert self.is_killed_at(5)
+
+    def test_a_parent_is_not_awaited_if_late_tasks_have_all_slots(self) -> None:
+        self.runs[3].is_parent = True
+        self.stops.begin(self.runs[2], 3, may_wait=True)
+        assert not self.is_killed_at(6) and self.is_killed_at(7)
+
+
+class Supervisor(Cluster):
+    def test_lines_stay_whole_and_no_rest_is_lost(self) -> None:
+        shown: list[bytes] = []
+        with mock.patch.object(lines, "write_all", lambda _, data: shown.append(data)):
+            with mock.patch.object(lines, "now", return_value=0.0):
+                output = lines.Lines()
+                for fence, data in ((1, b"a"), (2, b"b"), (1, b"\nc"), (2, b"\rd"), (3, bytes(lines.REST_MAX))):
+                    output.write(fence, 1, data)
+                output.flush(2)
+                assert shown == [b"a\n", b"b\r", bytes(lines.REST_MAX), b"d"]
+            self.until(lambda: shown[-1] == b"c")
+
+    def test_a_child_that_does_not_read_blocks_no_sender(self) -> None:
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            child, channel, large = Child(ours, mock.Mock()), Channel(theirs), Done(1, bytes(4 << 20), [])
+            assert not ours.getblocking(), "macOS ignores MSG_DONTWAIT"
+            child.admit()
+            child.send(large)
+            while (received := channel.receive()) == []:
+                pass
+            assert received == [large]
+
+    def test_a_worker_waits_for_its_first_node(self) -> None:
+        cluster, client = self.start()
+        notes: list[str] = []
+        cluster.fault = lambda method, path: None if notes else (503, {"code": "no-master", "detail": "it starts"})
+        with _running(tenure.Worker([double], client=tenure.Client(cluster.nodes, timeout=0.5), note=notes.append)):
+            assert client.submit(double, 2).result(60) == 4
+        assert notes[0].startswith("waits up to 60 s for a node")
+
+    def test_a_result_that_gives_way_is_acknowledged(self) -> None:
+        link, has_ended = mock.Mock(ttl=10), threading.Event()
+        reports = Reports(link, mock.Mock(), mock.Mock(take=list), lambda: False, lambda _: has_ended.set(), None)
+        self.addCleanup(reports.close)
+        reports.end(run_of(1), Done(1, b"", [], gives_way=True))
+        assert has_ended.wait(60)
+        link.acknowledge.assert_called_once_with("t1")
