@@ -19,11 +19,14 @@ TESTS = Path(__file__).resolve().parent
 
 
 class RealCluster(unittest.TestCase):
+    #: The tasks that threads of the test run.
+    functions: tuple[Any, ...] = ()
+
     def setUp(self) -> None:
         self.stack = ExitStack()
         self.addCleanup(self.stack.close)
         self.folder = Path(self.stack.enter_context(tempfile.TemporaryDirectory()))
-        self.client = self.stack.enter_context(tenure.testing.cluster())
+        self.client = self.stack.enter_context(tenure.testing.cluster(*self.functions))
 
     def python(self, *words: str, wrapper: tuple[str, ...] = (), **options: Any) -> subprocess.Popen[bytes]:
         """Start Python in the folder of the test."""

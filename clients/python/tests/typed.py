@@ -31,6 +31,9 @@ def with_a_client(client: tenure.Client) -> None:
     assert_type(client.submit(fetch, 1, key="a").result(), str)
     assert_type(client.submit(fetch.with_args(1)).result(), str)
     assert_type(client.map(fetch, [1]), Iterator[str])
+    assert_type(client.submit(partial(resize, width=5), "a.png", retries=tenure.FOREVER).result(), bytes)
+    assert_type(client.task("t1", of=resize), tenure.Task[bytes])
+    assert_type(client.result("t1", 5, of=fetch), str)
     client.submit("resize", 1, 2, after=[client.submit(fetch, 1), client.submit(resize, "a")])
     client.submit(resize, 1)  # type: ignore
     client.submit(resize)  # type: ignore
@@ -66,6 +69,8 @@ def with_an_executor(executor: tenure.Executor) -> None:
 
 async def in_async_code(client: tenure.AsyncClient) -> None:
     assert_type(await (await client.submit(fetch, 1, priority=1)), str)
+    assert_type(await client.task("t1", of=fetch), str)
+    assert_type(await client.result("t1", of=resize), bytes)
     await client.submit(fetch, "1")  # type: ignore
     assert_type(await client.job("a").wait(), tenure.JobStatus)
     await client.job("a").add(fetch, ["1"])  # type: ignore

@@ -7,9 +7,11 @@ import functools
 import inspect
 import sys
 import unittest
+from contextlib import contextmanager
 from typing import Any
 
 import tenure.testing
+from tenure._forms.arguments import Parameters
 from tenure.tasks import task_of
 
 is_async = inspect.iscoroutinefunction if sys.version_info >= (3, 11) else asyncio.iscoroutinefunction
@@ -66,6 +68,20 @@ class Decorators(unittest.TestCase):
                     assert client.submit(function, "orders", shop="north").result(60) == direct
                 assert client.submit(between.with_args(table="a"), backoff=1).result(60) == between(table="a")
                 assert client.submit("between", "a").result(60) == between("a")
+
+    def test_a_misfit_shows_through_decorators_that_change_no_argument(self) -> None:
+        def pair(first: int, second: int) -> None: ...
+
+        @functools.wraps(pair)
+        def supplying(*args: Any, **kwargs: Any) -> None:
+            args = (1, *args)
+            return pair(*args, **kwargs)
+
+        atomic = contextmanager(lambda: (yield))()
+        for function in (atomic(pair), hiding(atomic(tenure.task(pair)))):
+            Parameters(function).check([1], {"second": 2})
+            self.assertRaises(TypeError, Parameters(function).check, [1, 2], {"third": 3})
+        Parameters(atomic(supplying)).check([2], {})
 
     def test_a_task_has_the_attributes_of_its_function(self) -> None:
         assert cached.cache_info().maxsize == 128

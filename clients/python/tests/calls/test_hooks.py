@@ -15,15 +15,19 @@ import sentry_sdk
 from real_cluster import TESTS
 
 import tenure.testing
-from tenure._calls.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from tenure._calls.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
+
+
+def source_of(name: str) -> str:
+    page = (TESTS.parents[2] / "docs/guide/languages/python-hooks.md").read_text()
+    [text] = re.findall(f"<!-- file: {name}.py -->\n```python\n(.*?)```", page, re.DOTALL)
+    return text
 
 
 def example(name: str) -> dict[str, Any]:
     """Run a file of the guide, and return its variables."""
-    page = (TESTS.parents[2] / "docs/guide/languages/python-hooks.md").read_text()
-    [text] = re.findall(f"<!-- file: {name}.py -->\n```python\n(.*?)```", page, re.DOTALL)
     variables = {"__name__": name}
-    exec(text, variables)
+    exec(source_of(name), variables)
     return variables
 
 
@@ -32,7 +36,36 @@ class Hooks(unittest.TestCase):
         patch = mock.patch.dict(ATTEMPT_HOOKS, clear=True)
         patch.start()
         self.addCleanup(patch.stop)
-        self.addCleanup(SUBMIT_HOOKS.clear)
+        for hooks in (SUBMIT_HOOKS, SUBMITTED_HOOKS, ABORT_HOOKS):
+            self.addCleanup(hooks.clear)
+
+    def test_hooks_get_the_id_the_arguments_and_the_result(self) -> None:
+        submitted, seen = {}, []
+        tenure.on_submitted(lambda *_: 1 / 0)
+        tenure.on_submitted(lambda submission, id: submitted.update({id: submission.args}))
+
+        @tenure.around_attempt
+        def follow(attempt: tenure.Attempt) -> Iterator[None]:
+            before = attempt.task, attempt.args, attempt.kwargs, attempt.is_last
+            try:
+                yield
+            finally:
+                seen.append((*before, attempt.result))
+
+        @tenure.task(name="scale")
+        def scale(size: int, by: int) -> int:
+            return size * by
+
+        with (
+            tenure.testing.cluster(scale) as client,
+            tenure.Executor(client=client) as executor,
+            self.assertLogs("tenure"),
+        ):
+            client.submit(scale, 2, by=3, retries=0).result(60)
+            executor.submit(scale, 4, 5).result(60)
+            self.assertRaises(tenure.TaskFailed, client.submit("scale", 6).result, 60)
+        assert submitted == {"t1": (2,), "t2": (4, 5), "t3": (6,)}
+        assert seen == [("t1", (2,), {"by": 3}, True, 6), ("t2", (4, 5), {}, False, 20), ("t3", (), {}, False, None)]
 
     def test_a_request_id_travels_by_every_way_to_submit(self) -> None:
         request_id, ways = example("orders")["request_id"], []
