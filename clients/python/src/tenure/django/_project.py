@@ -1,8 +1,10 @@
-"""The module that each process of ``manage.py tenure_worker`` imports."""
+"""Sets up the project in a process of ``tenure_worker``."""
 
 import django
+from django.apps import apps
 
 from ._tasks import make_functions
 
-django.setup()
+if not apps.ready:
+    django.setup()
 make_functions()

@@ -10,7 +10,8 @@ from typing import Any
 from django.core.management.base import BaseCommand
 from django.db import connections
 
-from ...._worker import command
+from ...._worker import command, modules
+from ..._script import Prepared, script_of
 from ..._settings import configured
 from ..._tasks import DECLARED, discover, known_queues, labels_of
 
@@ -19,6 +20,17 @@ class Command(BaseCommand):
     """Runs a worker whose processes set up the project."""
 
     help = "Runs the tasks of this project: those of django.tasks, and functions that are marked with @tenure.task."
+
+    #: The module that each child imports.
+    _module = "tenure.django._project"
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        if modules.is_loading:
+            raise Prepared
+        if script := script_of(argv):
+            # The script may have changed the working directory.
+            sys.argv[0], self._module = script, "tenure.django._manage"
+        super().run_from_argv(argv)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         about = "a queue of django.tasks to serve; can be repeated [default: all that settings and decorators name]"
@@ -34,5 +46,5 @@ class Command(BaseCommand):
         labels = labels_of(*options["queue"] or known_queues())
         options["label"] = [*labels.items(), *options["label"]]
         options["quiet"] |= options["verbosity"] == 0
-        if code := command.run(["tenure.django._project"], options):
+        if code := command.run([self._module], options):
             sys.exit(code)
