@@ -1,15 +1,15 @@
 """Django's ``TaskResult``, and its form in the cluster.
 
-The input of a task is an :class:`Envelope`. The output repeats it beside the return value, because the cluster drops
-the input of a task that is done.
+The input from ``enqueue`` is an :class:`Envelope`. The output repeats it beside the return value, because the cluster
+drops the input of a task that is done.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
 from django.conf import settings
 from django.utils import timezone
@@ -18,7 +18,12 @@ from .._forms.fields import date_of, decoded, result_of
 from ._interfaces import Interface, interface_of
 
 
-class Envelope(TypedDict):
+class _Remarks(TypedDict, total=False):
+    #: True if the arguments do not fit even the code of the caller, so that no deployment will help.
+    is_mistaken: bool
+
+
+class Envelope(_Remarks):
     """One call of ``enqueue``. It names no code: the kind of the task chooses among the declared functions."""
 
     id: str
@@ -44,6 +49,18 @@ def envelope_of(task: Any, id: str, args: Any, kwargs: Any) -> Envelope:
         run_after=task.run_after and task.run_after.isoformat(),
         enqueued_at=timezone.now().isoformat(),
     )
+
+
+def envelope_in(args: Sequence[Any]) -> Envelope | None:
+    """Return the envelope in the arguments of an input, or ``None`` if they are bare."""
+    is_envelope = len(args) == 1 and isinstance(args[0], dict) and args[0].keys() >= Envelope.__required_keys__
+    return cast(Envelope, args[0]) if is_envelope else None
+
+
+def split_output(output: Any) -> tuple[Envelope | None, Any]:
+    """Return the envelope of an output, if it has one, and the return value."""
+    envelope = envelope_in([output.get("envelope")]) if isinstance(output, dict) else None
+    return envelope, output["value"] if envelope else output
 
 
 def new_result(task: Any, envelope: Envelope) -> Any:
@@ -90,7 +107,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
         # Django counts the attempts by this list.
         worker_ids=[""] * unknown + workers,
         errors=_errors(interface, view),
-        _return_value=result_of(view)["value"] if view["state"] == "done" else None,
+        _return_value=split_output(result_of(view))[1] if view["state"] == "done" else None,
     )
     return result
 

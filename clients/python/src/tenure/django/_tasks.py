@@ -7,6 +7,7 @@ import os
 import socket
 import sys
 import traceback
+from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
@@ -21,16 +22,21 @@ from django.utils.module_loading import autodiscover_modules
 
 from .._calls.decorators import is_same_code
 from .._calls.results import output_of
-from .._forms.arguments import Parameters
-from ..attempts import Attempt, Fatal, Mistake, Settling, current
+from .._forms.arguments import encode
+from .._forms.values import dumps
+from ..attempts import Attempt, Mistake, Settling, current
 from ..steps.errors import Suspended, pause_for_input
-from ..tasks import TaskFunction
+from ..tasks import Call, TaskFunction
+from ._inputs import Inputs, bare_call, misfit
 from ._interfaces import INTERFACES, interface_of
-from ._results import Envelope, new_result, update
+from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, update
 from ._settings import configured
 
 #: Django's tasks by their import paths.
 DECLARED: dict[str, Any] = {}
+
+#: Size in bytes above which an output that is mostly its envelope gives way to new tasks.
+KEPT_ENVELOPE_MAX = 2048
 
 _TASK_CLASSES = tuple(interface.Task for interface in INTERFACES)
 
@@ -90,48 +96,83 @@ def labels_of(*queues: str) -> dict[str, str]:
     return {f"queue.{queue}": "yes" for queue in queues}
 
 
+def options_of(task: Any) -> dict[str, Any]:
+    """Return the options for the priority, the date and the queue of a task."""
+    needs = configured().options_of(task.module_path).get("needs") or {}
+    own = {"priority": int(task.priority), "start": task.run_after, "needs": {**needs, **labels_of(task.queue_name)}}
+    return {name: value for name, value in own.items() if value}
+
+
+def resolve(call: Call[Any]) -> tuple[dict[str, Any], Mapping[str, Any]] | None:
+    """Return the fields and the options for a Django task that a client is given, as for a schedule."""
+    task: Any = call.kind
+    if not _is_task(task):
+        return None
+    declare(task)
+    refuse_replaced(task)
+    if reason := misfit(task, call.args, call.kwargs):
+        raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
+    function, plain = function_of(task.module_path), interface_of(task).plain
+    new = {"kind": function.kind, "payload_text": encode(plain(call.args), plain(dict(call.kwargs)))}
+    return new, {**function._options(), **options_of(task)}
+
+
 @cache
 def function_of(path: str) -> TaskFunction[Any, Any]:
-    """Return the function that takes the envelopes of a declared task."""
+    """Return the function that takes the inputs of a declared task. For bare arguments, it returns the bare value."""
     task = DECLARED[path]
 
-    def run(envelope: Envelope) -> dict[str, Any]:
-        result = _start(task, envelope)
+    def run(*args: Any, **kwargs: Any) -> Any:
+        result = _start(task, _accept(task, args, kwargs))
         try:
             with Settling(current()):
-                output = _checked_output(task, envelope, _call(result))
+                value = _plain(task, _call(result))
+                output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
         except BaseException as error:
             _fail(result, error)
             raise
-        _succeed(result, output["value"])
+        _succeed(result, value)
         return output
 
     # The receivers of signals may use the database, which Django does not allow in an event loop.
-    async def run_async(envelope: Envelope) -> dict[str, Any]:
-        result = await sync_to_async(_start)(task, envelope)
+    async def run_async(*args: Any, **kwargs: Any) -> Any:
+        result = await sync_to_async(_start)(task, _accept(task, args, kwargs))
         try:
             with Settling(current()):
-                output = _checked_output(task, envelope, await current()._run_async(_call(result)))
+                value = _plain(task, await current()._run_async(_call(result)))
+                output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
         except BaseException as error:
             await sync_to_async(_fail)(result, error)
             raise
-        await sync_to_async(_succeed)(result, output["value"])
+        await sync_to_async(_succeed)(result, value)
         return output
 
-    function = run_async if inspect.iscoroutinefunction(task.func) else run
-    return TaskFunction(function, name=configured().PREFIX + path, **configured().options_of(path))
+    chosen = run_async if inspect.iscoroutinefunction(task.func) else run
+    function = TaskFunction(chosen, name=configured().PREFIX + path, **configured().options_of(path))
+    function._parameters = Inputs(task)
+    function._shown_call, function._shown_result = bare_call, lambda output: split_output(output)[1]
+    return function
+
+
+def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Envelope:
+    """Return the envelope for an input. The task pauses if it was enqueued by code with other parameters."""
+    attempt, envelope = current(), envelope_in(args)
+    attempt._qualifies_errors = True
+    if envelope is None:
+        return envelope_of(task, attempt.task, args, kwargs)
+    if reason := misfit(task, envelope["args"], envelope["kwargs"]):
+        error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
+        pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
+    vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
+    return envelope
 
 
 def _start(task: Any, envelope: Envelope) -> Any:
-    if not isinstance(envelope, dict) or not envelope.keys() >= Envelope.__annotations__.keys():
-        raise Fatal(f"`{task.module_path}` is a task of Django; submit it with `enqueue`")
     attempt, interface, now = current(), interface_of(task), timezone.now()
-    attempt._qualifies_errors = True
-    vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
     result = new_result(task, envelope)
     workers = [""] * attempt.repeats + [f"{socket.gethostname()}:{os.getpid()}"]
     update(result, status=interface.Status.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers)
@@ -141,11 +182,6 @@ def _start(task: Any, envelope: Envelope) -> Any:
 
 def _call(result: Any) -> Any:
     context = [interface_of(result.task).Context(task_result=result)] if result.task.takes_context else []
-    if (attempt := current())._is_in_workflow:
-        try:
-            Parameters(result.task.func)._bind([*context, *result.args], result.kwargs)
-        except TypeError as error:
-            pause_for_input(attempt, TypeError(f"the input does not fit `{result.task.module_path}`: {error}"))
     return result.task.func(*context, *result.args, **result.kwargs)
 
 
@@ -164,10 +200,13 @@ def _plain(task: Any, value: Any) -> Any:
         raise
 
 
-def _checked_output(task: Any, envelope: Envelope, value: Any) -> dict[str, Any]:
+def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     """Return the output for a return value. One that is too large fails here, before a signal reports a success."""
-    output = {"envelope": envelope, "value": _plain(task, value)}
-    output_of(current(), output)
+    output = {"envelope": envelope, "value": value} if envelope else value
+    size = len(output_of(current(), output))
+    if envelope and size > KEPT_ENVELOPE_MAX:
+        value_size = len(dumps(value).encode())
+        current()._gives_way = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
     return output
 
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 from typing import Any
 
 from django.apps import AppConfig
-from django.conf import settings
+from django.conf import global_settings, settings
 
+from .._calls.describe import RESOLVERS
 from . import _connections  # noqa: F401 (Its hooks surround those that the project adds later.)
 from ._interfaces import INTERFACES
 from ._settings import configured
+from ._tasks import resolve
+
+RESOLVERS.append(resolve)
 
 
 class TenureConfig(AppConfig):
-    """Makes Tenure the backend for tasks, unless the settings have ``TASKS``."""
+    """Makes Tenure the backend for tasks, unless the settings have their own ``TASKS``."""
 
     name = "tenure.django"
     label = "tenure"
@@ -22,7 +26,16 @@ class TenureConfig(AppConfig):
         super().__init__(*args)
         configured()
         # Models import tasks, so `ready` would be too late.
-        if not settings.is_overridden("TASKS"):
+        if not _has_chosen_backends():
             settings.TASKS = {"default": {"BACKEND": "tenure.django.backend.TenureBackend", "QUEUES": []}}
             for interface in INTERFACES:
                 interface.reload_backends()
+
+
+def _has_chosen_backends() -> bool:
+    """Return true if the settings have ``TASKS``, and have not merely imported it with Django's other defaults."""
+    if not settings.is_overridden("TASKS"):
+        return False
+    # The settings may have changed Django's object in place.
+    unchanged = {"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}
+    return settings.TASKS is not getattr(global_settings, "TASKS", None) or unchanged != settings.TASKS

@@ -18,14 +18,16 @@ from django.core.exceptions import ImproperlyConfigured
 
 from .._calls.describe import describe
 from .._forms.fields import decoded, result_of
+from ..attempts import Fatal
 from ..errors import NotFound, TenureError
 from ..tasks import Call
 from ._commit import on_commit
+from ._inputs import misfit
 from ._interfaces import INTERFACES, Interface, interface_of
-from ._results import envelope_of, new_result, stored_result
+from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, stored_result
 from ._settings import configured
 from ._submit import client, once_key_of, run_here, send
-from ._tasks import DECLARED, announce, declare, discover, function_of, labels_of, refuse_replaced
+from ._tasks import DECLARED, announce, declare, discover, function_of, options_of, refuse_replaced
 
 if not INTERFACES:
     raise ImproperlyConfigured("this version of Django has no `django.tasks`; install the package django-tasks")
@@ -66,14 +68,10 @@ class TenureBackend(_Base):
         self.validate_task(task)
         refuse_replaced(task)
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
+        if misfit(task, args, kwargs):
+            envelope["is_mistaken"] = True
         result, call = new_result(task, envelope), function_of(task.module_path).with_args(envelope)
-        needs = configured().options_of(task.module_path).get("needs") or {}
-        options = {
-            "key": once_key_of(result.id),
-            "priority": envelope["priority"] or None,
-            "start": task.run_after,
-            "needs": {**needs, **labels_of(task.queue_name)},
-        }
+        options = {**options_of(task), "key": once_key_of(result.id)}
         new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))
 
         def submit() -> None:
@@ -114,8 +112,9 @@ class TenureBackend(_Base):
         payload = None if view["state"] == "done" else _input(view["id"])
         # This has the names of the workers, too. It is read last, because the task may have ended and lost its input.
         view = client().task(view["id"]).status()
-        envelope = result_of(view)["envelope"] if payload is None else function_of(path).decode(payload)[0]
-        return stored_result(DECLARED[path], envelope, view)
+        envelope = split_output(result_of(view))[0] if payload is None else _envelope(path, payload)
+        # `tenure task resume` can replace the input or the output with a bare one.
+        return stored_result(DECLARED[path], envelope or envelope_of(DECLARED[path], result_id, [], {}), view)
 
     def save_metadata(self, result_id: str, metadata: Mapping[str, Any]) -> None:
         """Refuse a feature that only django-tasks 0.11 has."""
@@ -129,6 +128,13 @@ def _input(task: str) -> bytes | None:
     except TenureError as error:
         if error.code != "ended":
             raise
+        return None
+
+
+def _envelope(path: str, payload: bytes) -> Envelope | None:
+    try:
+        return envelope_in(function_of(path).decode(payload))
+    except Fatal:
         return None
 
 

@@ -1,6 +1,8 @@
 """The tests of the project, for the interface that the variable INTERFACE names."""
 
 import asyncio
+import os
+import sqlite3
 import subprocess
 import sys
 import time
@@ -9,15 +11,16 @@ from datetime import timedelta
 from unittest import mock
 
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase, override_settings
 from django.utils import timezone
 from shop import tasks, urls
 
 import tenure.django.testing
 import tenure.testing
-from tenure._calls.hooks import SUBMIT_HOOKS
-from tenure.django import _results, submit_on_commit
+from tenure._calls.describe import describe
+from tenure._calls.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from tenure.django import _connections, _results, apps, submit_on_commit
 from tenure.django._interfaces import interface_of
 from tenure.django._settings import Settings
 
@@ -127,6 +130,17 @@ class WithoutCluster(TestCase):
     def test_a_later_pattern_can_forbid_the_retries_of_an_earlier_one(self):
         settings = Settings(OPTIONS={"*": {"retries": 3}, "*.charge": {"at_most_once": True}})
         self.assertEqual(settings.options_of("shop.charge"), {"retries": 0, "at_most_once": True})
+
+    def test_only_the_untouched_default_of_django_is_no_choice(self):
+        default = {"default": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend"}}
+        self.addCleanup(INTERFACE.reload_backends)
+        with mock.patch("django.conf.global_settings.TASKS", default, create=True):
+            with override_settings(TASKS=dict(default)):
+                self.assertTrue(apps._has_chosen_backends())
+            with override_settings(TASKS=default):
+                self.assertFalse(apps._has_chosen_backends())
+                default["other"] = default["default"]
+                self.assertTrue(apps._has_chosen_backends())
 
     def test_a_backend_can_ignore_transactions(self):
         backend = {"BACKEND": "tenure.django.backend.TenureBackend", "ENQUEUE_ON_COMMIT": False}
@@ -261,7 +275,72 @@ class WithCluster(TransactionTestCase):
 
     def test_an_input_cannot_name_code(self):
         task = self.cluster.submit("team/shop.tasks.echo", {"func": "os.getpid"})
-        self.assertRaisesRegex(tenure.TaskFailed, "submit it with `enqueue`", task.result, 60)
+        self.assertEqual(task.result(60), [[{"func": "os.getpid"}], {}])
+
+    def test_a_schedule_takes_a_task_or_its_kind(self):
+        for task in (tasks.divide, "team/shop.tasks.divide"):
+            self.cluster.schedule("half", task, 6, 2, every=3600)
+            self.assertEqual(self.cluster.schedules.run("half").result(60), 3)
+        self.assertRaisesRegex(TypeError, "do not fit", self.cluster.schedule, "half", tasks.divide, every=3600)
+
+    def test_a_client_submits_a_task_with_its_options(self):
+        call = tenure.Call(tasks.decline.using(priority=7, queue_name="mail"), kwargs={"attempts": 1})
+        task, new = self.cluster.submit(call), describe(call)
+        self.assertEqual(task.result(60), task.id)
+        self.assertEqual((new["priority"], new["needs"]), (7, {"queue.mail": "yes"}))
+
+    def test_an_argument_of_newer_code_pauses_the_task(self):
+        with mock.patch("tenure.django.backend.misfit", return_value=None):
+            result = tasks.divide.enqueue(6, 3, digits=2)
+        task, end = tenure.django.task_of(result), time.monotonic() + 60
+        while "does not fit" not in str(task.status()):
+            assert time.monotonic() < end
+            time.sleep(0.02)
+        result.refresh()
+        self.assertEqual((result.is_finished, result.errors), (False, []))
+        task.resume(input=tenure.Call(tasks.divide, (6, 3)))
+        self.assertEqual((finished(result).return_value, result.attempts), (2, 1))
+
+    def test_an_argument_that_no_code_takes_fails_the_task(self):
+        self.assertIs(finished(tasks.divide.enqueue(6)).errors[0].exception_class, TypeError)
+        task = self.cluster.submit("team/shop.tasks.divide", 6)
+        self.assertRaisesRegex(tenure.TaskFailed, "does not fit", task.result, 60)
+
+    def test_hooks_see_no_envelope_and_a_large_one_gives_way(self):
+        seen, text = [], "x" * 3000
+
+        def note(attempt):
+            yield
+            seen.append((attempt.args, attempt.kwargs, attempt.result, attempt._gives_way))
+
+        self.addCleanup(ATTEMPT_HOOKS.pop, tenure.around_attempt(note))
+        for times in (0, 2):
+            finished(tasks.repeat.enqueue(text, times=times))
+        self.assertEqual(seen, [((text,), {"times": 0}, "", True), ((text,), {"times": 2}, text * 2, False)])
+
+
+class WithLastingConnections(TransactionTestCase):
+    def setUp(self):
+        tasks.seen.clear()
+        connection.settings_dict["CONN_MAX_AGE"] = None
+        self.addCleanup(connection.settings_dict.update, CONN_MAX_AGE=0)
+
+    def test_connections_are_reused_never_shared_and_closed_at_the_end(self):
+        with tenure.django.testing.cluster(slots=2) as client:
+            for function in (tasks.note_connections, tasks.note_async_connections):
+                for _ in range(2):
+                    client.submit(function).result(60)
+                self.assertEqual(*tasks.seen[-2:])
+            list(client.map(tasks.note_async_connections, [True, True]))
+        for first, second in zip(*tasks.seen[-2:]):
+            self.assertIsNot(first, second)
+        for database, _ in tasks.seen:
+            self.assertRaisesRegex(sqlite3.ProgrammingError, "closed", database.cursor)
+
+    def test_only_a_database_limits_the_tasks_that_wait(self):
+        self.assertEqual(_connections.awaiting_max(), 16)
+        with mock.patch.dict(connection.settings_dict, ENGINE="django.db.backends.dummy"):
+            self.assertIsNone(_connections.awaiting_max())
 
 
 class WithResources(TransactionTestCase):
@@ -274,6 +353,13 @@ class WithResources(TransactionTestCase):
 
 
 class WithCommand(TransactionTestCase):
+    def test_children_get_the_set_up_of_the_script(self):
+        with tenure.testing.cluster(), ExitStack() as stack:
+            env = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
+            worker = stack.enter_context(subprocess.Popen([sys.executable, "manage.py", "tenure_worker"], env=env))
+            stack.callback(worker.terminate)
+            self.assertEqual(finished(tasks.divide.enqueue(6, 3)).return_value, 2)
+
     def test_the_worker_finds_the_tasks_of_its_queues(self):
         command = [sys.executable, "-m", "django", "tenure_worker", "--queue", "default", "--slots", "1", "--name", "w"]
         with tenure.testing.cluster() as cluster, ExitStack() as stack:

@@ -1,14 +1,17 @@
 import os
+import threading
 from importlib import import_module
 
 import django_tasks
 from asgiref.sync import sync_to_async
+from django.core.cache import caches
 from django.db import connection
 
 import tenure
 
 interface = import_module(os.environ["INTERFACE"])
 seen = []
+both = threading.Barrier(2)
 
 
 class Declined(Exception):
@@ -49,6 +52,19 @@ async def lose_async_connection():
     await sync_to_async(lose_connection)()
 
 
+@tenure.task(retries=0)
+def note_connections():
+    connection.ensure_connection()
+    seen.append((connection.connection, caches["default"]))
+
+
+@tenure.task(retries=0)
+async def note_async_connections(barrier=False):
+    await sync_to_async(note_connections)()
+    if barrier:
+        await sync_to_async(both.wait)(60)
+
+
 @tenure.task
 def note(value):
     seen.append(value)
@@ -72,6 +88,11 @@ async def approve_async():
 def count_down(left):
     run = tenure.current()
     return run.restart(left=left - 1) if left else run.restarts
+
+
+@interface.task
+def repeat(text, times):
+    return text * times
 
 
 @interface.task
