@@ -90,7 +90,7 @@ class Supervisor(Cluster):
     def test_a_worker_waits_for_its_first_node(self) -> None:
         cluster, client = self.start()
         notes: list[str] = []
-        cluster.fault = lambda method, path: None if notes else (503, {"code": "no-master", "detail": "it starts"})
+        cluster.fault = lambda method, path: None if notes else (503, {})
         with _running(tenure.Worker([double], client=tenure.Client(cluster.nodes, timeout=0.5), note=notes.append)):
             assert client.submit(double, 2).result(60) == 4
         assert notes[0].startswith("waits up to 60 s for a node")
