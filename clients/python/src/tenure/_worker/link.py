@@ -30,13 +30,13 @@ class Link:
         # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
         try:
-            reply = self._register(description, repeatable=True, first=first)
+            reply = self._register(description, repeatable=True, first=first, brief=True)
         except TenureError as error:
             if not is_unknown_field(error) or "labels" in description or "resources" in description:
                 raise
             # A node of release 0.3.0 knows only these fields.
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
-            reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first)
+            reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
         #: A time before the registration.
         self.registered_at = reply.asked
         #: The answer of the present node, which says what it supports.
