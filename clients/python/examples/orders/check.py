@@ -1,7 +1,9 @@
-"""Places orders while the database restarts, the worker is deployed anew and the master is killed.
+"""Places orders beside hanging tasks, during a deployment and restarts of the nodes. Each order's task must run once.
 
-Each order must get one invoice. Usage: ``python check.py TENURE``, with the path of the binary. Needs Linux, psycopg,
-and the server programs of PostgreSQL, in PATH or where Debian has them.
+Then the database restarts and the master is killed, and each order must still get one invoice.
+
+Usage: ``python check.py TENURE``, with the path of the binary. Needs Linux, pgrep, psycopg, and the server programs of
+PostgreSQL, in PATH or where Debian has them.
 """
 
 from __future__ import annotations
@@ -9,13 +11,17 @@ from __future__ import annotations
 import glob
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from itertools import takewhile
 from pathlib import Path
@@ -30,57 +36,117 @@ from django.db import connection
 import tenure.django
 
 ORDERS = 1000
+CONNECTIONS_MAX = 20
+
+
+class Shop:
+    """A cluster, workers with default flags, and the web side, which runs in this process."""
+
+    def __init__(self, binary: str, folder: Path, stack: ExitStack) -> None:
+        self.binary, self.folder, self.stack = binary, folder, stack
+        self.dev = self.start(binary, "dev", "-o", "json", stdout=subprocess.PIPE)
+        self.nodes = json.loads(b"".join(takewhile(b"}\n".__ne__, self.dev.stdout)) + b"}")["nodes"]
+        django.setup()
+        call_command("migrate", run_syncdb=True, verbosity=0)
+        self.browser, self.cluster = django.test.Client(SERVER_NAME="localhost"), tenure.django.client()
+        self.handled = self.cluster.counter("invoices")
+        self.ids: list[str] = []
+
+    def start(self, *command: str | Path, **options: Any) -> subprocess.Popen[bytes]:
+        process = self.stack.enter_context(subprocess.Popen(command, cwd=self.folder, **options))
+        self.stack.callback(process.terminate)
+        return process
+
+    def deploy(self, release: str) -> subprocess.Popen[bytes]:
+        """Start a worker with a copy of the project. The release ``old`` lacks the parameter ``currency``."""
+        copy = shutil.copytree(Path(__file__).parent, self.folder / release)
+        if release == "old":
+            tasks = copy / "orders/tasks.py"
+            tasks.write_text(re.sub(r", currency[^)]*", "", tasks.read_text()))
+        command = [sys.executable, copy / "manage.py", "tenure_worker", "--quiet", "--name", release]
+        return self.start(*command, env={**os.environ, "PGAPPNAME": "worker"})
+
+    def place(self, count: int, query: str = "") -> None:
+        for number in range(len(self.ids), len(self.ids) + count):
+            self.ids.append(self.browser.put(f"/orders/{number}{query}").json()["result"])
+
+    def hang(self) -> tenure.Task[Any]:
+        """Start a task that outlasts its time limit."""
+        task = self.cluster.submit("ask_supplier", priority=1)
+        until(lambda: task.status()["attempts"], "the hanging task has not begun")
+        return task
+
+    def restart(self, label: str, by: signal.Signals) -> None:
+        """End a node, and place orders while ``tenure dev`` starts it again."""
+        search = ["pgrep", "--parent", str(self.dev.pid), "--full", f"name={label} "]
+        pid = int(subprocess.check_output(search))
+        os.kill(pid, by)
+        self.place(50)
+        until(lambda: not Path(f"/proc/{pid}").exists(), f"{label} has not ended")
+        address = next(node["http"] for node in self.nodes if node["label"] == label)
+        subprocess.check_output([self.binary, "status", "--exit-when-ready", "--node", address, "--timeout", "2m"])
+
+    def finish(self, event: str) -> None:
+        until(lambda: self.handled.value >= len(self.ids), f"some orders were not handled after {event}")
+        assert self.handled.value == len(self.ids), "a result was recorded twice"
+        print(f"{len(self.ids)} invoices after {event}", flush=True)
 
 
 def main(binary: str, stack: ExitStack) -> None:
-    def start(*command: str, **options: Any) -> subprocess.Popen[bytes]:
-        process = stack.enter_context(subprocess.Popen(command, cwd=Path(__file__).parent, **options))
-        stack.callback(process.terminate)
-        return process
-
-    def deploy(name: str) -> subprocess.Popen[bytes]:
-        return start(sys.executable, "manage.py", "tenure_worker", "--quiet", "--name", name)
-
-    def place(count: int) -> None:
-        for number in range(len(ids), len(ids) + count):
-            ids.append(browser.put(f"/orders/{number}").json()["result"])
-
     for name in [name for name in os.environ if name.startswith(("TENURE_", "PG"))]:
         del os.environ[name]
-    os.environ["TENURE_CONTEXT"] = stack.enter_context(tempfile.TemporaryDirectory())
+    os.environ["TENURE_CONTEXT"] = folder = stack.enter_context(tempfile.TemporaryDirectory())
     os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
     pg_ctl = stack.enter_context(postgresql())
-    dev = start(binary, "dev", "-o", "json", stdout=subprocess.PIPE)
-    nodes = json.loads(b"".join(takewhile(b"}\n".__ne__, dev.stdout)) + b"}")["nodes"]
-    django.setup()
-    call_command("migrate", run_syncdb=True, verbosity=0)
-    browser, cluster, ids = django.test.Client(SERVER_NAME="localhost"), tenure.django.client(), []
-    handled, old = cluster.counter("invoices"), deploy("old")
+    shop = Shop(binary, Path(folder), stack)
+    with bounded_connections():
+        routine(shop)
+    accidents(shop, pg_ctl)
+    verify(shop.ids)
 
-    place(200)
-    with tasks_in_flight(place):
+
+def routine(shop: Shop) -> None:
+    """Cause the events of a usual day. None of them may repeat a task."""
+    old = shop.deploy("old")
+    shop.place(200)
+    hanging = [shop.hang()]
+    with tasks_in_flight(shop.place):
+        time.sleep(10)  # These tasks outlast the limit of the hanging one, and the time in which it should stop.
+    shop.finish("a time limit")
+
+    shop.place(20, "?currency=CHF")
+    shop.place(80)
+    until(lambda: shop.handled.value == len(shop.ids) - 20, "the old worker has not passed the newer orders")
+    hanging.append(shop.hang())
+    with tasks_in_flight(shop.place):
+        old.terminate()
+        shop.deploy("new")
+    assert old.wait(120) == 0
+    shop.finish("a deployment that adds a parameter")
+
+    for node in shop.nodes:
+        hanging.append(shop.hang())
+        shop.place(100)
+        shop.restart(node["label"], signal.SIGTERM)
+    shop.place(ORDERS - len(shop.ids))
+    shop.finish("a restart of each node")
+
+    until(lambda: all(task.status()["state"] == "failed" for task in hanging), "a hanging task was not stopped")
+    runs = Counter(map(int, (shop.folder / "runs.log").read_text().split()))
+    wrong = {order: runs[order] for order in range(ORDERS) if runs[order] != 1}
+    assert not wrong, f"the tasks of these orders did not run once: {wrong}"
+
+
+def accidents(shop: Shop, pg_ctl: Callable[..., None]) -> None:
+    """Cause faults after which a task may run again."""
+    with tasks_in_flight(shop.place):
         pg_ctl("restart")
         connection.close()
-    print(f"restarted the database after {handled.value} invoices", flush=True)
-    until(lambda: handled.value == len(ids), "the worker has not connected again")
+    shop.finish("a restart of the database")
 
-    place(200)
-    with tasks_in_flight(place):
-        old.terminate()
-        deploy("new")
-    assert old.wait(120) == 0
-    print(f"deployed the worker anew after {handled.value} invoices", flush=True)
-
-    place(200)
-    with tasks_in_flight(place):
-        master = cluster.status()["master_label"]
-        os.kill(next(node["pid"] for node in nodes if node["label"] == master), signal.SIGKILL)
-    print(f"killed the master after {len(ids)} orders", flush=True)
-
-    place(ORDERS - len(ids))
-    until(lambda: handled.value >= ORDERS, "some orders were not handled")
-    verify(ids)
-    assert handled.value == ORDERS, "a result was recorded twice"
+    with tasks_in_flight(shop.place):
+        shop.restart(shop.cluster.status()["master_label"], signal.SIGKILL)
+    shop.finish("the death of the master")
 
 
 def verify(ids: list[str]) -> None:
@@ -91,6 +157,7 @@ def verify(ids: list[str]) -> None:
     invoices = sorted(Invoice.objects.values_list("order", "number"))
     assert invoices == [(order, result.return_value) for order, result in enumerate(results)], "an invoice is wrong"
     assert {name for result in results for name in result.worker_ids} == {"old", "new"}
+    assert Invoice.objects.filter(currency="CHF").count() == 20, "the new argument was lost"
     retried = sum(bool(result.errors) for result in results)
     assert retried, "the restart has hit no task"
     print(f"{len(invoices)} orders, each with one invoice; {retried} tasks were retried")
@@ -104,6 +171,27 @@ def tasks_in_flight(place: Callable[[int], None]) -> Iterator[None]:
         place(50)
         until(lambda: database.execute("select 1 from pg_locks where not granted").fetchone(), "no task has begun")
         yield
+
+
+@contextmanager
+def bounded_connections() -> Iterator[None]:
+    """Watch the number of the workers' connections to the database."""
+
+    def counts() -> Iterator[int]:
+        query = "select count(*) from pg_stat_activity where application_name = 'worker'"
+        with psycopg.connect(dbname="orders", autocommit=True) as database:
+            while not ended.wait(0.05):
+                yield database.execute(query).fetchone()[0]
+
+    ended = threading.Event()
+    with ThreadPoolExecutor(1) as thread:
+        peak = thread.submit(max, counts())
+        try:
+            yield
+        finally:
+            ended.set()
+    print(f"the workers had at most {peak.result()} connections", flush=True)
+    assert 0 < peak.result() <= CONNECTIONS_MAX
 
 
 @contextmanager

@@ -8,3 +8,4 @@ class Order(models.Model):
 class Invoice(models.Model):
     number = models.AutoField(primary_key=True)
     order = models.ForeignKey(Order, models.PROTECT)
+    currency = models.CharField(max_length=3, default="EUR")

@@ -12,7 +12,8 @@ from .tasks import write_invoice
 def place(request: HttpRequest, number: int) -> JsonResponse:
     """Store an order. Its task is submitted at the commit, so a worker always finds the row."""
     Order.objects.get_or_create(number=number)
-    return JsonResponse({"result": write_invoice.enqueue(number).id}, status=202)
+    choices = {"currency": request.GET["currency"]} if "currency" in request.GET else {}
+    return JsonResponse({"result": write_invoice.enqueue(number, **choices).id}, status=202)
 
 
 urlpatterns = [path("orders/<int:number>", place)]
