@@ -120,10 +120,10 @@ class Locks(RealCluster):
             self.until(lambda: guard.valid_for == 0)
 
     def test_a_lease_counts_a_suspend_of_the_machine(self) -> None:
-        guard, clock = self.client.lock("stock", ttl=60), tenure._clock.time.clock_gettime
+        guard, clock = self.client.lock("stock", ttl=60), tenure._base.clock.time.clock_gettime
 
         def after_a_suspend(kind: int) -> float:
-            return clock(kind) + 3600 * (kind == tenure._clock.time.CLOCK_BOOTTIME)
+            return clock(kind) + 3600 * (kind == tenure._base.clock.time.CLOCK_BOOTTIME)
 
         with mock.patch("time.clock_gettime", after_a_suspend):
             self.assertRaises(tenure.Lost, guard.check)

@@ -12,7 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 from tenure import Client, TenureError
-from tenure._find import DEFAULT_NODE, find, parse_simple_toml
+from tenure._http.find import DEFAULT_NODE, find, parse_simple_toml
 
 CONTEXTS = """\
 current = "photos"
@@ -48,7 +48,10 @@ class Find(unittest.TestCase):
             os.environ.pop(name, None)
 
     def test_a_context_with_a_secret_is_refused_with_the_command_for_a_token(self) -> None:
-        with mock.patch("tenure._find._saved", return_value={"secret": "a"}), self.assertRaises(TenureError) as caught:
+        with (
+            mock.patch("tenure._http.find._saved", return_value={"secret": "a"}),
+            self.assertRaises(TenureError) as caught,
+        ):
             find()
         assert "tenure token new worker --role submitter" in str(caught.exception.hint)
 

@@ -14,9 +14,9 @@ from typing import Any
 from unittest import mock
 
 import tenure
-from tenure import _clock
-from tenure._find import Place
+from tenure._base import clock
 from tenure._http import transport
+from tenure._http.find import Place
 from tenure._worker.link import Link
 
 
@@ -128,7 +128,7 @@ class Networks(unittest.TestCase):
         client = self.client(self.serve(lambda call: call.as_node(revision=call.client_address[1])))
         port = client.kv.put("a", "1")
         assert client.kv.put("a", "1") == port
-        with mock.patch.object(transport, "now", lambda: _clock.now() + 31):
+        with mock.patch.object(transport, "now", lambda: clock.now() + 31):
             assert client.kv.put("a", "1") != port
 
     def test_a_renewal_passes_by_a_silent_node(self) -> None:
@@ -143,10 +143,10 @@ class Networks(unittest.TestCase):
         assert renewed.wait(20) and session.valid_for > 0
 
     def test_the_time_at_a_silent_node_shortens_no_lease(self) -> None:
-        nodes, begin = (self.frozen(), self.serve(Call.as_node)), _clock.now()
+        nodes, begin = (self.frozen(), self.serve(Call.as_node)), clock.now()
         assert self.client(*nodes, timeout=3).session(4)._until > begin + 5
         with mock.patch("random.SystemRandom.randrange", return_value=0):
-            begin = _clock.now()
+            begin = clock.now()
             assert Link(self.client(*nodes, timeout=3)._http, {}).registered_at > begin + 1
 
     def test_a_claim_keeps_its_place_if_its_node_falls_silent(self) -> None:

@@ -86,7 +86,7 @@ class Shards(RealCluster):
                 pass
 
         with shards.join(ttl=60) as member, member.next(60) as shard:
-            with mock.patch("tenure.sessions.now", lambda: tenure._clock.now() + 3600):
+            with mock.patch("tenure.sessions.now", lambda: tenure._base.clock.now() + 3600):
                 assert shard.is_revoked
             self.assertRaises(tenure.Lost, shard.check)
             self.assertRaises(tenure.Lost, member.run, print)

@@ -174,7 +174,7 @@ class WithoutCluster(unittest.TestCase):
 
             await asyncio.gather(run.sleep_async("free", 60), *map(branch, "abcdefghijklmnop"))
 
-        with mock.patch("tenure.steps._watcher.warn_of_foreign_work") as warn:
+        with mock.patch("tenure._workflows.watcher.warn_of_foreign_work") as warn:
             testing.run(few_at_once.with_args(2))
             warn.assert_not_called()
             self.assertRaises(tenure.Fatal, testing.run, few_at_once.with_args(0), attempts=1)

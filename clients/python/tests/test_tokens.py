@@ -12,7 +12,7 @@ from unittest import mock
 from test_cluster import Cluster
 
 import tenure
-from tenure._tokens import masked
+from tenure._base.tokens import masked
 
 CODE = "Qm9yaW5nVG9rZW5Gb3JUZXN0c09ubHlfMDEyMzQ1Njc"
 TOKEN = f"tenure-token-{CODE}"

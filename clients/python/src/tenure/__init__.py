@@ -1,8 +1,8 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
-from ._calls.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
 from ._calls.retries import FOREVER, Retry
 from ._forms.values import register_type
+from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
 from .attempts import Attempt, Fatal, Stopped, current

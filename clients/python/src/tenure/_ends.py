@@ -15,9 +15,9 @@ from concurrent.futures._base import PENDING, RUNNING
 from contextlib import suppress
 from typing import Any
 
+from ._base.text import printable
 from ._fork import PerProcess
 from ._forms.fields import result_of
-from ._forms.text import printable
 from ._http import Hangup, HungUp, Transport, escape
 from ._http.polling import PATIENCE
 from .errors import Conflict, TaskFailed, Unavailable

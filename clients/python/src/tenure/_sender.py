@@ -15,12 +15,12 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any, TypeVar
 
-from ._calls.hooks import tell_submitted
 from ._compat import is_cluster_full
 from ._ends import GROUP_MAX
 from ._fork import OwnFuture, process
 from ._http.parent import parent_header
 from ._http.polling import PATIENCE
+from ._submission.hooks import tell_submitted
 from .attempts import Wait
 from .client import Client
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable

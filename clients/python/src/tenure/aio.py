@@ -11,13 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.changes import Changes
-from ._calls.describe import ForeignTask
 from ._calls.options import SubmitOptions
 from ._calls.signatures import takes
 from ._fork import PerProcess
 from ._forms.fields import result_of
 from ._forms.resources import Resources
 from ._http.polling import Steps, ready_in
+from ._submission.describe import ForeignTask
 from .actors import Actor, ActorView
 from .attempts import Wait
 from .batch.async_jobs import AsyncJob

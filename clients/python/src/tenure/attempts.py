@@ -25,7 +25,7 @@ from .steps.methods import StepMethods
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-    from .steps._workflow import Workflow
+    from ._workflows.workflow import Workflow
     from .tasks import Call, TaskFunction
 
 T = TypeVar("T")
@@ -367,7 +367,7 @@ class Attempt(StepMethods):
         if self._steps is not None:
             return self._steps
         self._require_task("this step is not stored")
-        from .steps._local.task import SingleStep  # That module needs most of the package.
+        from ._workflows.local.task import SingleStep  # That module needs most of the package.
 
         return SingleStep(self)
 

@@ -9,17 +9,17 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
 
-from ._calls.describe import ForeignTask, call_of, describe, pop_first, pop_options
-from ._calls.once_keys import submit_once
+from ._base.tokens import Hidden
 from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, TaskOptions
 from ._calls.signatures import takes
 from ._claims import acquire
 from ._ends import Ends
-from ._find import find
 from ._forms.fields import decoded, record
 from ._forms.resources import Resources
 from ._http import Transport, escape
-from ._tokens import Hidden
+from ._http.find import find
+from ._submission.describe import ForeignTask, call_of, describe, pop_first, pop_options
+from ._submission.once_keys import submit_once
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
 from .batch.hooks import describe_hook, pop_hook

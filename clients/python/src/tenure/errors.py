@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ._forms.text import printable
-from ._tokens import masked
+from ._base.text import printable
+from ._base.tokens import masked
 
 
 class TenureError(Exception):

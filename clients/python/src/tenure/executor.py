@@ -12,12 +12,12 @@ from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from ._calls.describe import describe
 from ._calls.options import OptionsBesideResources, TaskOptions, fields_of, given
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
 from ._forms.resources import Resources
 from ._sender import CLOSED, Sender, TaskFuture
+from ._submission.describe import describe
 from .client import Client
 from .tasks import Call
 

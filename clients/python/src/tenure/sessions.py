@@ -8,9 +8,9 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from ._clock import now
+from ._base.clock import now
+from ._base.text import printable
 from ._fork import process
-from ._forms.text import printable
 from ._http import Transport, may_pass
 from .errors import Lost, NotFound, TenureError
 

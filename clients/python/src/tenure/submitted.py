@@ -9,22 +9,22 @@ from collections.abc import Generator, Iterator, Mapping
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Generic
 
+from ._base.text import json_text, printable
 from ._calls.changes import Changes, changed_fields
-from ._calls.describe import call_of as call_of
-from ._calls.describe import resolve
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
-from ._calls.released import describe as describe
-from ._calls.released import planned as planned
-from ._calls.released import running as running
 from ._ends import Ends, KindFuture, check_kind
 from ._forms.arguments import encode
 from ._forms.fields import result_of, state_of
 from ._forms.resources import Resources
-from ._forms.text import json_text, printable
 from ._forms.values import dumps, to_json, with_sorted_sets
 from ._http import escape
 from ._http.polling import Steps, end_of, poll, ready
+from ._submission.describe import call_of as call_of
+from ._submission.describe import resolve
+from ._submission.released import describe as describe
+from ._submission.released import planned as planned
+from ._submission.released import running as running
 from .attempts import Wait
 from .batch.outputs import pieces
 from .errors import Conflict

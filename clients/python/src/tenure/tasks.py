@@ -14,7 +14,7 @@ from functools import partial, update_wrapper
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from weakref import WeakValueDictionary
 
-from ._calls.decorators import is_same_code, wrapped_by
+from ._base.decorators import is_same_code, wrapped_by
 from ._calls.options import DECLARED, TaskOptions, fields_of, given
 from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes

@@ -30,19 +30,19 @@ from types import ModuleType
 from typing import Any, TypeVar, Union
 from unittest import mock
 
-from ._calls.describe import describe
 from ._forms.resources import Resources, amounts_of
 from ._forms.values import dumps
 from ._http import Transport
 from ._processes.lifeline import Tied
+from ._submission.describe import describe
 from ._worker.modules import functions_of
+from ._workflows.local import inbox
+from ._workflows.local.attempts import ResumingTask
+from ._workflows.local.inbox import Signal
+from ._workflows.local.loop import LocalLoop
+from ._workflows.local.task import FAKES
 from .client import Client
 from .errors import TenureError
-from .steps._local import inbox
-from .steps._local.attempts import ResumingTask
-from .steps._local.inbox import Signal
-from .steps._local.loop import LocalLoop
-from .steps._local.task import FAKES
 from .tasks import Call, TaskFunction, as_task
 from .worker import Worker
 

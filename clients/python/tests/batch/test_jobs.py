@@ -15,7 +15,7 @@ from real_cluster import RealCluster, shell
 from test_cluster import Cluster, double
 
 import tenure
-from tenure._calls.describe import describe
+from tenure._submission.describe import describe
 from tenure.batch import uploads
 
 PROGRAM = """import os, sys, tenure
@@ -65,7 +65,7 @@ class Jobs(RealCluster):
 
     def test_a_job_whose_inputs_have_escapes_is_resumed(self) -> None:
         inputs = ["K\u00f6ln", ["\U0001f600\x7f", {"\u20ac"}], "\u00e9"]
-        with mock.patch("tenure._forms.text._JSON", json.JSONEncoder()):
+        with mock.patch("tenure._base.text._JSON", json.JSONEncoder()):
             self.client.job("old").add(IDLE, inputs[:2])
         for _ in range(2):
             assert self.client.job("old").add(IDLE, inputs) == range(1, 4)

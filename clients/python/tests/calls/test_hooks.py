@@ -15,7 +15,7 @@ import sentry_sdk
 from real_cluster import TESTS
 
 import tenure.testing
-from tenure._calls.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
+from tenure._submission.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
 
 
 def source_of(name: str) -> str:

@@ -16,7 +16,7 @@ from real_cluster import TESTS, RealCluster
 
 import tenure
 from tenure._calls.options import FIELDS, fields_of
-from tenure._calls.undo import record_undo
+from tenure._submission.undo import record_undo
 from tenure.batch.uploads import announced
 
 from .test_options import properties

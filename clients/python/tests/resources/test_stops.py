@@ -6,7 +6,7 @@ from typing import Any
 from real_cluster import TESTS, RealCluster, is_alive
 
 import tenure
-from tenure._clock import now
+from tenure._base.clock import now
 from tenure.testing import _running
 
 LICENCE = {"licence": 1}

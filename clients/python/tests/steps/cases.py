@@ -21,8 +21,8 @@ from unittest import mock
 import tenure.testing
 from steps import drawn, events, flows
 from steps.flows import SEEN
-from tenure._calls.hooks import ATTEMPT_HOOKS
 from tenure._forms.arguments import Parameters
+from tenure._submission.hooks import ATTEMPT_HOOKS
 from tenure._worker.modules import functions_of
 
 APPROVAL = flows.Approval("ann", date(2030, 1, 2))
@@ -228,7 +228,7 @@ class InThreads(Base):
 
     def test_branches_run_side_by_side_and_each_wait_wakes_the_task(self) -> None:
         for is_group in (False, True):
-            with mock.patch("tenure.steps._watcher.warn_of_foreign_work") as warn:
+            with mock.patch("tenure._workflows.watcher.warn_of_foreign_work") as warn:
                 task = self.client.submit(events.branches, is_group)
                 self.until(lambda: task.status().get("waits_for"))  # noqa: B023
                 task.signal("go-b", 2)

@@ -8,7 +8,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from mock_cluster import Answer, MockCluster
 
-from tenure.steps._records import is_ready
+from tenure._workflows.records import is_ready
 
 Document = dict[str, Any]
 

@@ -14,7 +14,7 @@ import tenure
 from tenure._forms.annotations import fitted
 from tenure._forms.results import retyped
 from tenure._forms.values import dumps
-from tenure.steps._inputs import places_of
+from tenure._workflows.inputs import places_of
 
 
 class Size(enum.IntEnum):

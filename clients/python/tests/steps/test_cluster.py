@@ -25,12 +25,14 @@ class InThreads(Real, cases.InThreads):
 
     def test_the_output_of_a_command_is_whole_or_none(self) -> None:
         scripts = ["seq 200000", "seq 200000", *["seq 1000; seq 900 >&2"] * 15, "seq 1000; false"]
-        with mock.patch("tenure.steps._commands.LOADED_MAX", 2_000_000):
+        with mock.patch("tenure._workflows.commands.LOADED_MAX", 2_000_000):
             counts = self.client.submit(flows.count_lines, scripts).result(60)
         assert counts == [[200_000, 0, False], [None, 0, True], *[[1000, 900, False]] * 15, [1000, 0, False]]
 
     def test_a_parent_pauses_without_the_file_of_a_command(self) -> None:
-        with mock.patch("tenure.steps._commands.pieces", side_effect=tenure.NotFound("n1 is away", code="not-found")):
+        with mock.patch(
+            "tenure._workflows.commands.pieces", side_effect=tenure.NotFound("n1 is away", code="not-found")
+        ):
             self.check_pause(self.client.submit(flows.count_lines, ["seq 200000"]), "all", "n1 is away")
 
     def test_a_replay_repeats_only_the_step_that_ended_its_task(self) -> None:
@@ -47,7 +49,7 @@ class InThreads(Real, cases.InThreads):
         for pairs in (["ab"], ["ab", "ba"]):
             task = self.client.submit(flows.routes, pairs)
             self.await_wait(task, "rest")
-            with deployed, mock.patch("tenure.steps._children.logging") as logging:
+            with deployed, mock.patch("tenure._workflows.children.logging") as logging:
                 task.skip("rest")
                 assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
 

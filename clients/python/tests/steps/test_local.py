@@ -28,7 +28,7 @@ from steps.cases import APPROVAL
 from steps.flows import SEEN
 from tenure._forms.annotations import fitted, returned_by
 from tenure._forms.exceptions import SIZE_MAX, dump_error, load_error
-from tenure.steps._failures import error_fields, failure_of
+from tenure._workflows.failures import error_fields, failure_of
 
 
 class WithoutCluster(unittest.TestCase):

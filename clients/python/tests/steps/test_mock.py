@@ -15,7 +15,7 @@ from steps import cases, events, flows
 from steps.flows import SEEN
 from steps.mock_steps import MockSteps
 from tenure._worker.runner import Runner
-from tenure.steps._operations import Operations
+from tenure._workflows.operations import Operations
 
 FULL = (507, {"code": "quota", "detail": "the cluster is full"})
 

@@ -10,7 +10,7 @@ from unittest import mock
 
 from real_cluster import RealCluster
 
-from tenure._clock import now
+from tenure._base.clock import now
 from tenure._worker.messages import Channel, Lease, Start
 from tenure._worker.registration import Registration
 from tenure._worker.runner import Runner

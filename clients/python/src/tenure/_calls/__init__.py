@@ -1,1 +1,1 @@
-"""The way from a call to its task and back: options, hooks, decorators and retries."""
+"""The parts of a call that both ends know: options, retries and results."""

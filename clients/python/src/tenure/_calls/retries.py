@@ -9,9 +9,9 @@ from datetime import datetime, timedelta
 from email.utils import mktime_tz, parsedate_tz
 from typing import Any, Union
 
+from .._base.text import sendable
+from .._base.tokens import masked
 from .._forms.fields import millis
-from .._forms.text import sendable
-from .._tokens import masked
 from ..attempts import Fatal, Stopped
 
 #: One class of errors, or several.

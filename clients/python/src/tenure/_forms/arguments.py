@@ -19,9 +19,9 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
-from .._calls.decorators import is_transparent, only_passes_on
+from .._base.decorators import is_transparent, only_passes_on
+from .._base.text import json_text
 from .names import Names
-from .text import json_text
 from .values import TAG, from_json, to_json
 
 MARK, GIVEN, DEFAULT = "  ", " ", "\t"

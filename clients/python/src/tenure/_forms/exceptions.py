@@ -12,9 +12,9 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any, NoReturn
 
-from .._tokens import masked
+from .._base.text import json_text
+from .._base.tokens import masked
 from . import models
-from .text import json_text
 from .values import TAG, find_class, from_json, is_imported, name_of, to_json
 
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from .._base.text import printable
 from ..errors import Invalid, TaskFailed
-from .text import printable
 from .values import from_json
 
 if TYPE_CHECKING:

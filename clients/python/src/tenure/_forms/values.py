@@ -25,9 +25,9 @@ from uuid import UUID
 from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
 
+from .._base.text import json_text
 from . import models
 from .sets import stable
-from .text import json_text
 
 T = TypeVar("T")
 

@@ -6,8 +6,8 @@ of a document, the type of a problem, or the header of a raw value. The command 
 
 from __future__ import annotations
 
-from .._forms.text import printable
-from .._tokens import masked
+from .._base.text import printable
+from .._base.tokens import masked
 from ..errors import TenureError, Unavailable
 from .exchange import Response
 

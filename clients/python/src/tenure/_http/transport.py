@@ -21,16 +21,16 @@ from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
 
-from .._clock import now
+from .._base.clock import now
+from .._base.text import json_text
+from .._base.tokens import Hidden
 from .._compat import is_unknown_field, needs_upgrade
-from .._find import Place
 from .._fork import PerProcess, process
 from .._forms.names import without_names
-from .._forms.text import json_text
-from .._tokens import Hidden
 from ..errors import TenureError, Unavailable, of_problem
 from . import proxies
 from .exchange import exchange
+from .find import Place
 from .line import Line
 from .parent import parent_header
 from .proxies import Unreached

@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from .._clock import now
+from .._base.clock import now
 from .messages import Done
 from .pool import Run
 

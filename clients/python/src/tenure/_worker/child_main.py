@@ -13,7 +13,7 @@ import time
 import traceback
 from types import ModuleType
 
-from .._clock import now
+from .._base.clock import now
 from .._processes.marks import marked, set_mark
 from ..attempts import CURRENT, Stopped
 from . import capture, modules, programs, signals

@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from .._base.text import printable
 from .._forms.resources import memory_of
-from .._forms.text import printable
 from .._http import Transport
 from .._processes.lifeline import reap_orphans
 from ..client import Client

@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from .._calls.hooks import around, around_async
+from .._base.clock import now
+from .._base.text import sendable
+from .._base.tokens import masked
 from .._calls.results import effects_of, output_of, way_out
 from .._calls.retries import MESSAGE_MAX, message_of, verdict
-from .._clock import now
 from .._fork import ending_children
 from .._forms.arguments import is_from_code
-from .._forms.text import sendable
-from .._tokens import masked
+from .._submission.hooks import around, around_async
 from ..attempts import CURRENT, Attempt, Fatal, Settling
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction

@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from .._clock import now
+from .._base.clock import now
 from .._compat import is_unknown_field
-from .._find import Place
 from .._http import Reply, Transport
+from .._http.find import Place
 from ..errors import NotFound, TenureError, Unavailable
 
 

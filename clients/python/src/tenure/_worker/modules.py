@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from types import ModuleType
 from typing import Any
 
-from .._calls.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
+from .._submission.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
 from ..tasks import MARKED, START_HOOKS, TaskFunction, by_kind, task_of
 
 #: True while a child imports the modules of its worker.

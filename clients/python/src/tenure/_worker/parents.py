@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from .._clock import now
+from .._base.clock import now
 from .pool import Run
 
 

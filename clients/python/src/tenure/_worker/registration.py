@@ -13,7 +13,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from .._clock import now
+from .._base.clock import now
 from .._forms.fields import decoded
 from .._http import Hangup, HungUp, Transport, may_pass
 from ..errors import NotFound, TenureError

@@ -13,11 +13,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from .._base.clock import now
+from .._base.text import sendable
 from .._calls.results import way_out
-from .._clock import now
 from .._compat import is_unknown_field
 from .._forms.fields import encoded
-from .._forms.text import sendable
 from .._http import may_pass
 from ..errors import Lost, NotFound, TenureError, Unavailable
 from .batches import Batches

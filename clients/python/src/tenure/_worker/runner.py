@@ -20,19 +20,19 @@ from queue import SimpleQueue
 from types import ModuleType
 from typing import Any
 
-from .._calls.describe import call_of
-from .._calls.hooks import ABORT_HOOKS, tell_aborted
-from .._calls.undo import record_undo
-from .._clock import now
-from .._find import Place
+from .._base.clock import now
 from .._fork import process
 from .._forms.fields import date_of, encoded
 from .._forms.names import names_in
 from .._http import Transport
+from .._http.find import Place
+from .._submission.describe import call_of
+from .._submission.hooks import ABORT_HOOKS, tell_aborted
+from .._submission.undo import record_undo
+from .._workflows.cluster import ClusterStore
+from .._workflows.workflow import Workflow
 from ..attempts import RUNNERS, Attempt, Stopped
 from ..errors import TaskFailed, TenureError, of_problem
-from ..steps._cluster import ClusterStore
-from ..steps._workflow import Workflow
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
 from .context import await_hook, copy_for_attempt

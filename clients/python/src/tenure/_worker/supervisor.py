@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from .._clock import now
+from .._base.clock import now
 from .._http import Transport, may_be_starting, may_pass
 from ..errors import TenureError
 from .children import ChildProcess

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, Union
 
-from .._calls.describe import describe
 from .._calls.options import RunOptions, given
 from .._forms.fields import check_options
+from .._submission.describe import describe
 from ..tasks import Call, TaskFunction, flattened, task_of
 
 if TYPE_CHECKING:

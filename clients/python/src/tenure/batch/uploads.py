@@ -10,11 +10,11 @@ from datetime import timedelta
 from itertools import islice
 from typing import Any, TypedDict
 
-from .._calls.describe import describe
+from .._base.text import json_text
 from .._calls.options import TaskOptions, fields_of
 from .._forms.fields import millis
-from .._forms.text import json_text
 from .._forms.values import with_sorted_sets
+from .._submission.describe import describe
 from ..tasks import Call
 from .hooks import OnFailure, describe_hook
 

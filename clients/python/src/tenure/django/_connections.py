@@ -19,7 +19,7 @@ from django import db
 from django.conf import settings
 from django.core.cache import caches, close_caches
 
-from .._calls.hooks import around_attempt
+from .._submission.hooks import around_attempt
 from ..attempts import Attempt
 
 

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 from asgiref.sync import async_to_sync
 from django.db import DEFAULT_DB_ALIAS
 
-from .._calls.describe import describe
-from .._calls.once_keys import submit_once
+from .._base.clock import now
+from .._base.text import printable
 from .._calls.options import SubmitOptions
-from .._clock import now
-from .._forms.text import printable
 from .._http import Transport
+from .._submission.describe import describe
+from .._submission.once_keys import submit_once
+from .._workflows.local.task import LocalTask
 from ..client import Client
 from ..errors import TenureError
-from ..steps._local.task import LocalTask
 from ..submitted import Task
 from ..tasks import Call
 from ._commit import on_commit

@@ -20,7 +20,7 @@ from django.core.signals import setting_changed
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
-from .._calls.decorators import is_same_code
+from .._base.decorators import is_same_code
 from .._calls.results import output_of
 from .._forms.arguments import encode
 from .._forms.values import dumps

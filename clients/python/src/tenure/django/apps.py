@@ -7,7 +7,7 @@ from typing import Any
 from django.apps import AppConfig
 from django.conf import global_settings, settings
 
-from .._calls.describe import RESOLVERS
+from .._submission.describe import RESOLVERS
 from . import _connections  # noqa: F401 (Its hooks surround those that the project adds later.)
 from ._interfaces import INTERFACES
 from ._settings import configured

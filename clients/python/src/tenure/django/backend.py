@@ -16,8 +16,8 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 
-from .._calls.describe import describe
 from .._forms.fields import decoded, result_of
+from .._submission.describe import describe
 from ..attempts import Fatal
 from ..errors import NotFound, TenureError
 from ..tasks import Call

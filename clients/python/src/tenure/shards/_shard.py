@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from .._clock import now
+from .._base.clock import now
 from ..errors import Lost
 from ..sessions import LOSS_HINT
 

@@ -9,11 +9,11 @@ import sys
 import traceback
 from contextvars import Context
 
+from .._base.tokens import masked
 from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
-from .._tokens import masked
+from .._workflows.records import STEPS_MAX
 from ..attempts import Attempt, Fatal, Mistake, Stopped
-from ._records import STEPS_MAX
 from .errors import Suspended
 from .methods import _WithOptions
 from .races import First, Started

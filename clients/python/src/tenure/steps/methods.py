@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
     from .._calls.options import TaskOptions
     from .._calls.retries import Errors
+    from .._workflows.workflow import Workflow
     from ..tasks import Call
-    from ._workflow import Workflow
     from .errors import ChildFailed
     from .races import First, Started
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 from ._coroutines import blocking
 
 if TYPE_CHECKING:
-    from ._records import Record
-    from ._workflow import Workflow
+    from .._workflows.records import Record
+    from .._workflows.workflow import Workflow
 
 T_co = TypeVar("T_co", covariant=True)
 

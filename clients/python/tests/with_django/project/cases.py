@@ -18,8 +18,8 @@ from shop import tasks, urls
 
 import tenure.django.testing
 import tenure.testing
-from tenure._calls.describe import describe
-from tenure._calls.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from tenure._submission.describe import describe
+from tenure._submission.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
 from tenure.django import _connections, _results, apps, submit_on_commit
 from tenure.django._interfaces import interface_of
 from tenure.django._settings import Settings

@@ -12,7 +12,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from ..._clock import now
+from ..._base.clock import now
 from ..._compat import CRASH
 from ...errors import TenureError
 from ..children import EXIT_TIME, Child

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
-from ..._clock import now
+from ..._base.clock import now
 from ..capture import write_all
 
 

@@ -5,7 +5,7 @@ The cluster grants the next attempt of such a task at once. If no process were r
 
 from __future__ import annotations
 
-from ..._clock import now
+from ..._base.clock import now
 from .processes import Processes
 from .runs import Run
 

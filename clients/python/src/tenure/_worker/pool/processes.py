@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from ..._clock import now
+from ..._base.clock import now
 from ..children import EXIT_TIME, Child, Listener
 from ..messages import (
     Broken,

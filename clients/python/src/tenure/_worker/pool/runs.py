@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Protocol
 
-from ..._clock import now
+from ..._base.clock import now
 from ..messages import (
     Answer,
     Outcome,

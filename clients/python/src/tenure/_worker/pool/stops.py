@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ..._clock import now
+from ..._base.clock import now
 from ..children import Child
 from ..messages import Interrupt, Ping, Progress, Stop
 from .processes import Plan, Processes, State

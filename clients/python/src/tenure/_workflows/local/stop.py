@@ -15,8 +15,8 @@ from functools import partial
 from types import FrameType
 from typing import Any
 
-from ..._clock import now
-from .._workflow import Workflow
+from ..._base.clock import now
+from ..workflow import Workflow
 from .task import LocalTask
 
 

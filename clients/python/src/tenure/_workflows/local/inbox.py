@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ...errors import TenureError
-from .._records import VALUE_MAX, VALUES_MAX
+from ..records import VALUE_MAX, VALUES_MAX
 
 
 @dataclass(eq=False)

@@ -10,8 +10,8 @@ from ..._calls.results import effects_of, output_of
 from ..._calls.retries import message_of
 from ..._forms.fields import value_of
 from ...attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
+from ...steps.errors import Suspended
 from ...tasks import Call
-from ..errors import Suspended
 from .loop import waiting_tasks
 from .stop import StoppingWorkflow, keeping_trace
 from .store import EFFECTS_MAX, LocalStore, check_limit

@@ -10,8 +10,8 @@ from typing import Any, Protocol
 from .._forms.annotations import fitted
 from ..attempts import Attempt, Mistake
 from ..errors import Invalid
+from ..steps.errors import Suspended
 from ..tasks import Call
-from .errors import Suspended
 
 #: A step, as a node describes it.
 Record = Mapping[str, Any]

@@ -10,7 +10,7 @@ from contextvars import copy_context
 from typing import Any
 
 from ...attempts import CURRENT, Attempt
-from .._event_loop import _callbacks
+from ..event_loop import _callbacks
 
 #: A function that returns the value of a coroutine.
 Finish = Callable[[Coroutine[Any, Any, Any]], Any]

@@ -11,11 +11,11 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from .._calls.describe import resolve
+from .._base.text import json_text
 from .._forms.fields import decoded
 from .._forms.names import Names, names_in
-from .._forms.text import json_text
 from .._forms.values import TAG, to_json, with_sorted_sets
+from .._submission.describe import resolve
 from ..tasks import Call, TaskFunction, task_of
 
 

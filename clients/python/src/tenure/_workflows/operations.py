@@ -16,14 +16,14 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from .._base.clock import now
 from .._calls.retries import members_of, message_of
-from .._clock import now
 from ..attempts import STEP, Attempt, Mistake, Stopped
-from ._coroutines import Notifier, in_thread, pass_turns
-from ._event_loop import is_racing
-from ._mistakes import SLIPS, warn
-from ._records import check_name
-from .errors import StepAborted, StepFailed, Suspended
+from ..steps._coroutines import Notifier, in_thread, pass_turns
+from ..steps._mistakes import SLIPS, warn
+from ..steps.errors import StepAborted, StepFailed, Suspended
+from .event_loop import is_racing
+from .records import check_name
 
 T = TypeVar("T")
 

@@ -9,8 +9,8 @@ from typing import Any
 from .._forms.fields import decoded, millis, moment, value_of
 from .._forms.results import retyped
 from ..attempts import Mistake
-from ._records import Record, as_type, check_name, reading
-from .errors import Suspended
+from ..steps.errors import Suspended
+from .records import Record, as_type, check_name, reading
 
 
 def end_fields(end: float | timedelta | datetime | None) -> dict[str, Any]:

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ..._calls.undo import describe_undo
 from ..._forms.fields import date_of
+from ..._submission.undo import describe_undo
 from ...attempts import Mistake
 from ...batch.uploads import describe_member
 from ...tasks import Call
-from .._records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
+from ..records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
 from .inbox import Inbox
 
 #: A call with the description of its task.

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ._tokens import Hidden, masked
-from .errors import TenureError
+from .._base.tokens import Hidden, masked
+from ..errors import TenureError
 
 DEFAULT_NODE = "127.0.0.1:7480"
 

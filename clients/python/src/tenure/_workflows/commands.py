@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from .._forms.text import json_text
+from .._base.text import json_text
 from .._http import Transport
 from ..batch.outputs import pieces, put_stream, report_of
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from .._forms.text import printable
+from .._base.text import printable
 from .._http import Transport, escape
 from ..errors import TenureError
 from .hooks import tell_submitted

@@ -8,8 +8,8 @@ from typing import Any
 
 from .._calls.retries import message_of
 from .._forms.exceptions import Detached, attributes_of, dump_error, instance_of, load_error
-from ._records import Record, reading
-from .errors import StepFailed
+from ..steps.errors import StepFailed
+from .records import Record, reading
 
 
 def error_fields(error: Exception) -> dict[str, str]:

@@ -13,17 +13,17 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from .._calls.undo import describe_undo
 from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
+from .._submission.undo import describe_undo
 from ..attempts import Attempt, Mistake, Stopped
 from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, TenureError, Unavailable
+from ..steps.errors import Suspended
 from ..tasks import Call
-from ._commands import with_whole_outputs
-from ._records import Record, blamed, check_kind, has_ended
-from .errors import Suspended
+from .commands import with_whole_outputs
+from .records import Record, blamed, check_kind, has_ended
 
 
 class ClusterStore:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from .._calls.options import RunOptions, fields_of
 from ..tasks import Call
 from .describe import describe as describe_with
-from .options import RunOptions, fields_of
 
 
 def describe(call: Call[Any], nodes: tuple[str, ...] = (), *, key: str | None = None) -> dict[str, Any]:

@@ -6,12 +6,12 @@ import asyncio
 from contextlib import suppress
 from contextvars import Context
 
-from .._clock import now
-from ._coroutines import in_thread, pass_turns
-from ._event_loop import has_foreign_work
-from ._operations import Operations, warn_of_foreign_work
-from ._records import Records, is_ready
-from .errors import Suspended
+from .._base.clock import now
+from ..steps._coroutines import in_thread, pass_turns
+from ..steps.errors import Suspended
+from .event_loop import has_foreign_work
+from .operations import Operations, warn_of_foreign_work
+from .records import Records, is_ready
 
 
 class Watcher:

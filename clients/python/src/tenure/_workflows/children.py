@@ -7,16 +7,16 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from .._base.text import printable
 from .._calls.options import TaskOptions, given
 from .._forms.annotations import returned_by
 from .._forms.fields import check_options, decoded, result_of
 from .._forms.results import retyped
-from .._forms.text import printable
 from ..errors import TaskFailed
+from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call
-from ._inputs import in_fixed_order, places_of
-from ._records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, rerun
-from .errors import ChildFailed, Suspended
+from .inputs import in_fixed_order, places_of
+from .records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, rerun
 
 #: The status of a child, as a node describes it.
 Child = Mapping[str, Any]

@@ -11,24 +11,24 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
-from .._calls.describe import resolve
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
 from .._forms.fields import decoded, value_of
+from .._submission.describe import resolve
 from ..attempts import Attempt, Mistake, Stopped, key_of_effect
+from ..steps._coroutines import in_thread
+from ..steps._mistakes import name_task, pause_for
+from ..steps.errors import StepFailed, Suspended
+from ..steps.races import First, Started
 from ..tasks import Call
-from ._children import Children
-from ._code import CodeRun, check_code
-from ._coroutines import in_thread
-from ._failures import failure_of
-from ._mistakes import name_task, pause_for
-from ._operations import Operation, Operations
-from ._records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
-from ._tries import Tries
-from ._waits import end_fields, signal_value, source_fields, winner_of
-from ._watcher import Watcher
-from .errors import StepFailed, Suspended
-from .races import First, Started
+from .children import Children
+from .code import CodeRun, check_code
+from .failures import failure_of
+from .operations import Operation, Operations
+from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
+from .tries import Tries
+from .waits import end_fields, signal_value, source_fields, winner_of
+from .watcher import Watcher
 
 T = TypeVar("T")
 Named = Mapping[str, Any]

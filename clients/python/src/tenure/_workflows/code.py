@@ -14,17 +14,17 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, Optional
 
+from .._base.text import json_text
 from .._fork import ending_children
 from .._forms.arguments import Parameters
 from .._forms.fields import value_of
-from .._forms.text import json_text
 from .._forms.values import to_json
 from ..attempts import Attempt, Mistake, RunningStep
+from ..steps._mistakes import warn
 from ..tasks import task_of
-from ._failures import error_fields
-from ._mistakes import warn
-from ._records import VALUE_MAX
-from ._tries import OPTIONS
+from .failures import error_fields
+from .records import VALUE_MAX
+from .tries import OPTIONS
 
 #: The value and the error of the code.
 End = tuple[Any, Optional[Exception]]

@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Protocol
 
+from .._calls.options import fields_of, given, merged
 from .._forms import arguments
 from .._forms.names import headers_for
 from ..tasks import Call, as_task, flattened, task_of
 from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
-from .options import fields_of, given, merged
 
 
 class ForeignTask(Protocol):

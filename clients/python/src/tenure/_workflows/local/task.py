@@ -18,9 +18,9 @@ from ..._forms.names import names_in
 from ..._forms.values import dumps
 from ...attempts import CURRENT, Attempt, Fatal, Settling
 from ...batch.hooks import Failure
+from ...steps.errors import Suspended
 from ...tasks import Call, as_task
-from .._workflow import Workflow
-from ..errors import Suspended
+from ..workflow import Workflow
 from .loop import Finish, finish_alone
 from .store import Described, EagerStore
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
+from .._calls.options import fields_of
 from .._compat import is_unknown_field, needs_upgrade
 from .._forms.arguments import MARK
 from ..errors import TenureError
 from ..tasks import Call
 from .describe import describe
-from .options import fields_of
 
 
 def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType({})) -> dict[str, Any]:

@@ -1,0 +1,1 @@
+"""The way from a call to the description of its task, and the hooks of an application."""
