@@ -98,6 +98,8 @@ struct Relayed {
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
+    /// True if the answer to a heartbeat has had it in `stop`.
+    has_stop_order: bool,
     handout: Handout,
     /// Takes the result. `None` after it has come.
     reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
@@ -142,7 +144,19 @@ impl HttpWorkers {
                 async { if known.is_empty() { std::future::pending().await } else { drop(select_all(known).await) } };
             let _ = tokio::time::timeout(wait, any).await;
         }
-        ended(&own)
+        let stop = ended(&own);
+        stop.iter().for_each(|&fence| self.note_stop_order(id, fence));
+        stop
+    }
+
+    /// Notes that a heartbeat is answered with the order to stop. That answer renews the lease of the worker, so the wait
+    /// for the stop begins anew. It does so only once, because a worker may ignore the order.
+    fn note_stop_order(&self, id: &str, fence: Fence) {
+        let mut table = self.lock();
+        if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.runs_at(id) && !one.has_stop_order) {
+            relayed.has_stop_order = true;
+            relayed.pace.still_runs.notify_one();
+        }
     }
 
     /// Notes which attempts a worker is still stopping, and which it has stopped: those that it no longer names.

@@ -50,7 +50,7 @@ pub(crate) struct Pace {
     pub(crate) began: SetOnce<Duration>,
     /// Cancelled when the program knows that the attempt must stop, or cannot be told.
     pub(crate) is_told: CancellationToken,
-    /// Notified at each heartbeat that lists the attempt as `stopping`. That delays `is_told`.
+    /// Notified at the first order to stop, and at each heartbeat that lists the attempt as `stopping`. That delays `is_told`.
     pub(super) still_runs: Notify,
 }
 
@@ -156,6 +156,7 @@ impl RawHandler for Relay {
                 pace: Arc::clone(&self.pace),
                 loan: Loan::None,
                 holder: None,
+                has_stop_order: false,
                 reply: Some(reply),
             });
             tokio::select! {

@@ -313,6 +313,22 @@ async fn a_worker_learns_that_an_attempt_must_stop() {
 }
 
 #[tokio::test]
+async fn only_the_first_order_to_stop_prolongs_the_wait_for_it() {
+    let fixture = Fixture::new();
+    let id = fixture.register(&["resize"], 1, LONG).unwrap();
+    let cancel = CancellationToken::new();
+    let attempt = fixture.start(1, cancel.clone());
+    let held = fixture.fetch(&id, &[]).await;
+    let pace = Arc::clone(&fixture.workers.lock().attempts.get(Fence(1)).unwrap().pace);
+    cancel.cancel();
+    for is_first in [true, false] {
+        assert_eq!(fixture.workers.stopped(&id, &held, &[], LONG).await, held);
+        assert_eq!(pace.still_runs.notified().now_or_never().is_some(), is_first);
+    }
+    attempt.abort();
+}
+
+#[tokio::test]
 async fn a_worker_that_drains_keeps_what_it_has_and_the_rest_is_handed_back() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 1, LONG).unwrap();
