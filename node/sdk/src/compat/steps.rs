@@ -28,6 +28,12 @@ pub(crate) async fn knows_pauses(client: &Client) -> bool {
     knows(client, Version::V8).await
 }
 
+/// Waits until the cluster knows pauses. An older master would fail the task for good, or could not read the report.
+pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send) {
+    // After an error, the master decides.
+    let _ = client.await_upgrade(Version::V8, on_wait).await;
+}
+
 /// Returns the reason for a pause if the cluster is too old for this action.
 pub(crate) async fn obstacle(client: &Client, action: &StepAction) -> Option<String> {
     let what = match action {

@@ -81,6 +81,7 @@ impl TaskError {
 
     /// Creates an error that pauses the task instead of failing it. The task uses no retry, undoes no step, and is shown
     /// as a problem. It runs again within a minute, or at [`Client::resume_task`](crate::client::Client::resume_task).
+    /// Before cluster version 8, the attempt waits for the upgrade, as it does at a step.
     #[must_use]
     pub fn pause(why: impl Into<String>) -> Self {
         let why: String = why.into();

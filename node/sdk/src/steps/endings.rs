@@ -68,6 +68,9 @@ async fn settle(cx: &TaskCx, error: TaskError, is_relayed: bool) -> TaskError {
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
+    if !is_relayed && !is_in_workflow(cx) {
+        compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
+    }
     cx.reports().flush_progress(cx).await;
     TaskError::suspended(compat::steps::lowered(cx.client(), suspension).await)
 }
