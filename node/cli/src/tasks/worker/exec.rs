@@ -149,7 +149,9 @@ impl Worker {
                     link.drain().await;
                 }
                 () = &mut lease => {
-                    link.output.note(format!("the node at {} is lost; its tasks run again", link.node()));
+                    // A node that shuts down ends the session of an idle worker.
+                    let tasks = if self.attempts.is_empty() { "no task was running" } else { "its tasks run again" };
+                    link.output.note(format!("the node at {} is lost; {tasks}", link.node()));
                     if running.has_resources() {
                         link.output.note("registers again when all processes of these tasks have ended");
                     }
