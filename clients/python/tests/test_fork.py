@@ -51,7 +51,7 @@ class Forks(Cluster):
 
         def hold() -> None:
             connections, watcher = client._http._connections.get(), client._ends._watcher.get()
-            with executor._sender.get()._changed, watcher._changed, connections.lock:
+            with executor._futures._sender.get()._changed, watcher._changed, connections.lock:
                 is_held.set()
                 is_done.wait()
 

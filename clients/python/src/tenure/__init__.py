@@ -3,15 +3,28 @@
 from ._calls.retries import FOREVER, Retry
 from ._forms.values import register_type
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
+from ._workflows.local.task import SingleStep as _SingleStep
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
 from .aio import AsyncClient
-from .attempts import Attempt, Fatal, Stopped, current
+from .attempts import Attempt, current
 from .batch.history import History, HistoryGap, PastTask
 from .batch.hooks import Failure, Hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, JobTask
 from .client import Client, Counter
-from .errors import ActorFailed, Conflict, Held, Invalid, Lost, NotFound, TaskFailed, TenureError, Unavailable
+from .errors import (
+    ActorFailed,
+    Conflict,
+    Fatal,
+    Held,
+    Invalid,
+    Lost,
+    NotFound,
+    Stopped,
+    TaskFailed,
+    TenureError,
+    Unavailable,
+)
 from .executor import Executor
 from .kv import Change, Kv, Value
 from .schedules import Schedule, Schedules
@@ -24,6 +37,9 @@ from .steps.views import Step, StepChildren
 from .submitted import Task
 from .tasks import Call, TaskFunction, on_process_start, task
 from .worker import Worker
+
+# A function that is called directly has no worker to give it steps, and their engine lies above attempts.
+Attempt._single_step = _SingleStep
 
 __all__ = [
     "FOREVER",

@@ -16,14 +16,14 @@ from itertools import chain
 from typing import Any, TypeVar
 
 from ._compat import is_cluster_full
-from ._ends import GROUP_MAX
+from ._ends import GROUP_MAX, Ends
 from ._fork import OwnFuture, process
 from ._http.parent import parent_header
 from ._http.polling import PATIENCE
 from ._submission.hooks import tell_submitted
 from .attempts import Wait
-from .client import Client
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
+from .submitted import Task
 
 T = TypeVar("T")
 
@@ -97,9 +97,9 @@ class TaskFuture(OwnFuture[T]):
 class Sender:
     """The tasks that one process has given to an executor."""
 
-    def __init__(self, client: Client, *, own_client: bool, is_forked: bool) -> None:
-        self._client = client
-        self._own_client = own_client
+    def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
+        self._ends = ends
+        self._on_end = on_end
         self._is_forked = is_forked
         self._process = process()
         self._changed = threading.Condition()
@@ -157,7 +157,7 @@ class Sender:
         self._withdraw(recorded)
         if wait and threading.current_thread() is not self._thread:
             with self._changed:
-                self._changed.wait_for(lambda: self._batch.keys().isdisjoint(unwanted), self._client._http.timeout)
+                self._changed.wait_for(lambda: self._batch.keys().isdisjoint(unwanted), self._ends.http.timeout)
 
     def forget(self, future: TaskFuture[Any]) -> None:
         """Note the end of a future."""
@@ -179,7 +179,7 @@ class Sender:
     def has_begun(self, id: str) -> bool:
         """Return true if the task is known to have had an attempt."""
         try:
-            return bool(self._client.task(id).status()["attempts"])
+            return bool(Task(self._ends, id).status()["attempts"])
         except TenureError:
             return False
 
@@ -204,7 +204,7 @@ class Sender:
             ids = [future._id for future in self._open if future._id is not None]
         for id in ids:
             with suppress(TenureError):  # It has just ended.
-                self._client.task(id).cancel(REASON)
+                Task(self._ends, id).cancel(REASON)
 
     def join(self) -> None:
         """Wait until all futures have ended, after :meth:`close`."""
@@ -224,11 +224,11 @@ class Sender:
     def _ask_to_withdraw(self, ids: list[str]) -> list[str]:
         body = {"tasks": ids, "reason": REASON}
         with suppress(NotFound, Invalid):
-            return list(self._client._http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
+            return list(self._ends.http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
         # The node or the version of the cluster is too old. A task that begins between these requests is stopped.
-        waiting = [id for id in ids if not self._client.task(id).status()["attempts"]]
+        waiting = [id for id in ids if not Task(self._ends, id).status()["attempts"]]
         for id in waiting:
-            self._client.task(id).cancel(REASON)
+            Task(self._ends, id).cancel(REASON)
         return waiting
 
     def _flush(self) -> None:
@@ -256,8 +256,8 @@ class Sender:
             self._submit(self._batch)
             self._send_acknowledgements()
         atexit.unregister(self._flush)
-        if self._own_client:
-            self._client.close()
+        if self._on_end is not None:
+            self._on_end()
 
     def _send_acknowledgements(self) -> None:
         with self._changed:
@@ -274,7 +274,7 @@ class Sender:
         for first in range(0, len(ids), GROUP_MAX):
             body = {"tasks": ids[first : first + GROUP_MAX]}
             try:
-                self._client._http.send(
+                self._ends.http.send(
                     "POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE, brief=True
                 )
             except TenureError:
@@ -306,7 +306,7 @@ class Sender:
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
-        http, begin = self._client._http, time.monotonic()
+        http, begin = self._ends.http, time.monotonic()
         while batch:
             body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
             try:
@@ -339,7 +339,7 @@ class Sender:
                 future._wait.name(id)
             unwanted = [future for future in futures.values() if future._is_unwanted]
         try:
-            self._client._ends.add(futures.items())
+            self._ends.add(futures.items())
         except RuntimeError as error:  # The program ends, so it can start no thread. The tasks are submitted.
             _fail(futures.values(), error)
         self._withdraw(unwanted)

@@ -12,14 +12,22 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
+from ._attempt.context import CURRENT as CURRENT
+from ._attempt.context import running as running
 from ._calls.options import TaskOptions
+from ._calls.retries import verdict
 from ._fork import PerProcess, process
 from ._forms.fields import check_options
 from ._forms.names import Names, own_headers
 from ._forms.values import dumps, from_json
+from .errors import Fatal as Fatal
+from .errors import Mistake as Mistake
+from .errors import Stopped as Stopped
 from .errors import TenureError
+from .steps._mistakes import pause_for
+from .steps.errors import Suspended
 from .steps.methods import StepMethods
 
 if TYPE_CHECKING:
@@ -29,27 +37,6 @@ if TYPE_CHECKING:
     from .tasks import Call, TaskFunction
 
 T = TypeVar("T")
-
-
-class Fatal(TenureError):
-    """Raised by a task: another attempt would fail, too."""
-
-    def __init__(self, message: str) -> None:
-        super().__init__(message, code="invalid")
-
-
-class Mistake(Fatal):
-    """The program has met a limit or broken a rule. That pauses a task whose failure would undo steps."""
-
-    #: The step whose code has begun, and whose outcome cannot be stored.
-    unstored = ""
-
-
-class Stopped(TenureError):
-    """The attempt has lost its right to run. A child process raises this in a function that goes on."""
-
-    def __init__(self) -> None:
-        super().__init__("the attempt was stopped", code="lost")
 
 
 class SavesCheckpoints(Protocol):
@@ -70,6 +57,8 @@ class RunningStep:
 
 class Attempt(StepMethods):
     """The attempt that a function runs in: see :func:`current`."""
+
+    _single_step: ClassVar[Callable[[Attempt], Workflow]]
 
     def __init__(
         self,
@@ -214,8 +203,6 @@ class Attempt(StepMethods):
 
     def is_final(self, error: BaseException) -> bool:
         """Return true if this error fails the task for good, because it allows no retry or :attr:`is_last` holds."""
-        from ._calls.retries import verdict  # That module needs this one.
-
         return not verdict(error, self._function.retry_on if self._function else None)[0] or self.is_last
 
     @property
@@ -234,8 +221,6 @@ class Attempt(StepMethods):
     @property
     def is_suspended(self) -> bool:
         """True once the attempt ends because its task waits, pauses or restarts. A hook can tell that from a result."""
-        from .steps.errors import Suspended
-
         return isinstance(self._ending, Suspended)
 
     def stop(self) -> None:
@@ -367,9 +352,7 @@ class Attempt(StepMethods):
         if self._steps is not None:
             return self._steps
         self._require_task("this step is not stored")
-        from ._workflows.local.task import SingleStep  # That module needs most of the package.
-
-        return SingleStep(self)
+        return Attempt._single_step(self)
 
     @property
     def _is_in_step(self) -> bool:
@@ -445,8 +428,6 @@ class Settling:
         if self._attempt._steps and self._attempt._steps.operations.yields_to(error):
             ending, is_own = error, True
         if isinstance(cause := error if is_own else ending, Exception):
-            from .steps._mistakes import pause_for  # That module needs this one.
-
             ending = self._attempt._ending = pause_for(self._attempt, cause, is_of_step=not is_own) or ending
         if self._attempt._steps:
             self._attempt._steps.operations.hold_if_cut_off(ending)
@@ -460,8 +441,6 @@ class Settling:
         finally:
             ending.__context__ = context  # The traceback leaves out the exception that has unwound the function.
 
-
-CURRENT: ContextVar[Attempt | None] = ContextVar("tenure_attempt")
 
 #: The step in whose code the context was made, or ``None`` in the rest of the function.
 STEP: ContextVar[RunningStep | None] = ContextVar("tenure_step")
@@ -505,12 +484,6 @@ def current() -> Attempt:
 def _may_work_for_task() -> bool:
     """Return true in a program that a worker has started, and in a thread beside a worker of the application."""
     return STARTED_BY in os.environ or (bool(RUNNERS) and threading.current_thread() is not threading.main_thread())
-
-
-def running() -> Attempt | None:
-    """Return the attempt of the calling code, if a worker runs it."""
-    attempt = CURRENT.get(None)
-    return attempt if attempt is not None and attempt.fence and not attempt._has_ended else None
 
 
 def lend_slot() -> Callable[..., None]:

@@ -16,13 +16,14 @@ from ._claims import acquire
 from ._ends import Ends
 from ._forms.fields import decoded, record
 from ._forms.resources import Resources
+from ._futures import Futures, shared_options
 from ._http import Transport, escape
 from ._http.find import find
-from ._submission.describe import ForeignTask, call_of, describe, pop_first, pop_options
+from ._submission.describe import ForeignTask, call_of, describe, describe_hook, pop_first, pop_options
 from ._submission.once_keys import submit_once
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
-from .batch.hooks import describe_hook, pop_hook
+from .batch.hooks import pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
 from .errors import NotFound
@@ -280,13 +281,11 @@ class Client:
         At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
         early, they are cancelled. The options are those of :func:`tenure.task`.
         """
-        from .executor import Executor
-
-        executor = Executor(client=self, resources=resources, **options)
+        futures = Futures(self._ends, shared_options(options, resources))
         try:
-            yield from executor.map(kind, inputs, buffersize=1000)
+            yield from futures.map(kind, zip(inputs), open_max=1000)
         finally:
-            executor._abandon()
+            futures.abandon()
 
     # ---- jobs ----
 

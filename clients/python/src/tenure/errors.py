@@ -98,6 +98,30 @@ class ActorFailed(TenureError):
         self.rejection = rejection
 
 
+class Fatal(TenureError):
+    """Raised by a task: another attempt would fail, too."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, code="invalid")
+
+
+class Mistake(Fatal):
+    """The program has met a limit or broken a rule. That pauses a task whose failure would undo steps."""
+
+    #: The step whose code has begun, and whose outcome cannot be stored.
+    unstored = ""
+
+
+class Stopped(TenureError):
+    """The attempt has lost its right to run. A child process raises this in a function that goes on."""
+
+    def __init__(self) -> None:
+        super().__init__("the attempt was stopped", code="lost")
+
+
+# Stored failures name these classes by the module that exports them.
+Fatal.__module__ = Mistake.__module__ = Stopped.__module__ = "tenure.attempts"
+
 _CLASSES: Mapping[str, type[TenureError]] = {
     "no-quorum": Unavailable,
     "busy": Unavailable,

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-import time
-import weakref
-from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Executor as BaseExecutor
 from concurrent.futures import Future
-from itertools import islice
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from ._calls.options import OptionsBesideResources, TaskOptions, fields_of, given
-from ._fork import PerProcess, process
-from ._forms.fields import check_options
+from ._calls.options import OptionsBesideResources
 from ._forms.resources import Resources
-from ._sender import CLOSED, Sender, TaskFuture
-from ._submission.describe import describe
+from ._futures import Futures, shared_options
 from .client import Client
 from .tasks import Call
 
@@ -49,15 +42,8 @@ class Executor(BaseExecutor):
         resources: Resources | None = None,
         **options: Unpack[OptionsBesideResources],
     ) -> None:
-        check_options(options, TaskOptions)
-        self._options = given({**options, "resources": resources} if resources else options)
-        fields_of(self._options)  # A wrong value fails before the first task.
-        used, first = client or Client(), process()
-        self._http, self._nodes = used._http, used.nodes
-        self._is_closed = False
-        self._sender = PerProcess(lambda: Sender(used, own_client=client is None, is_forked=process() != first))
-        self._sender.get().start()
-        weakref.finalize(self, lambda sender: sender.get().release(), self._sender).atexit = False
+        shared, used = shared_options(options, resources), client or Client()
+        self._futures = Futures(used._ends, shared, on_end=None if client else used.close)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -77,7 +63,7 @@ class Executor(BaseExecutor):
 
     def submit(self, fn: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
         """Submit a function with its arguments. ``fn`` may also be the kind of a task."""
-        return self._add(Call(fn, args, kwargs))
+        return self._futures.add(Call(fn, args, kwargs))
 
     @overload  # type: ignore[override]
     def map(
@@ -183,41 +169,8 @@ class Executor(BaseExecutor):
         """
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be at least 1")
-        end = None if timeout is None else time.monotonic() + timeout
-        calls: Iterator[Call[Any]] = (Call(fn, args) for args in zip(*iterables))
-        futures = deque(self._add(call) for call in islice(calls, buffersize))
-        return self._results(calls, futures, end)
+        return self._futures.map(fn, zip(*iterables), buffersize, timeout)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Take no more functions. With ``cancel_futures``, or at Ctrl-C, those that have not begun are cancelled."""
-        self._is_closed = True
-        sender = self._sender.get()
-        try:
-            sender.close(cancel_futures=cancel_futures)
-            if wait:
-                sender.join()
-        except KeyboardInterrupt:
-            sender.close(cancel_futures=True)
-            raise
-
-    def _add(self, call: Call[Any]) -> TaskFuture[Any]:
-        self._http.check_guards()  # The request is sent later, perhaps after the end of a test.
-        new = describe(call, self._nodes, self._options)
-        if self._is_closed:
-            raise RuntimeError(CLOSED)
-        return self._sender.get().add(new)
-
-    def _results(self, calls: Iterator[Call[Any]], futures: deque[TaskFuture[T]], end: float | None) -> Iterator[T]:
-        try:
-            while futures:
-                result = futures[0].result(None if end is None else end - time.monotonic())
-                futures.popleft()
-                futures.extend(self._add(call) for call in islice(calls, 1))
-                yield result
-        finally:
-            self._sender.get().withdraw(futures)
-
-    def _abandon(self) -> None:
-        """Shut down, and cancel also the tasks that run."""
-        self.shutdown(wait=False, cancel_futures=True)
-        self._sender.get().stop_tasks()
+        self._futures.shutdown(wait=wait, cancel_futures=cancel_futures)

@@ -22,7 +22,8 @@ from ._forms.arguments import Parameters
 from ._forms.fields import check_options
 from ._forms.names import Names
 from ._forms.values import module_name
-from .attempts import Attempt, Fatal, Stopped, current
+from .attempts import Attempt, current
+from .errors import Fatal, Stopped
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -58,7 +59,7 @@ class TaskFunction(Generic[P, R]):
         self.kind = name or function.__name__
         self._declared = given(options)
         # A wrong value fails at the definition. A hook is described later, because that calls `on_submit`.
-        fields_of({**self._declared, "on_failure": None})
+        fields_of(self._declared)
         self.retries: int | None = self._declared.get("retries")
         self.timeout = options.get("timeout")
         #: The errors after which the task is tried again. ``None`` stands for all.

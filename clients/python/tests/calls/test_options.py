@@ -16,8 +16,9 @@ from mock_cluster import MockCluster
 from real_cluster import TESTS
 
 import tenure
-from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions, fields_of
+from tenure._calls.options import FIELDS, SubmitOptions, TaskOptions
 from tenure._http import transport
+from tenure._submission.describe import sent_fields
 
 SCHEMAS = json.loads((TESTS.parents[2] / "node/api/src/openapi/openapi.json").read_text())["components"]["schemas"]
 
@@ -68,7 +69,7 @@ class Options(unittest.TestCase):
         samples = [*SHARED.items(), *SINGLE.items(), ("start", datetime.now()), ("deadline", datetime.now())]
         fields = {field for name, value in samples for field in self.sent("kind", **{name: value})}
         assert properties("NewTask") - fields == {"payload_base64"}
-        assert all(fields_of({name: value}).keys() <= properties("NewTask") for name, value in samples)
+        assert all(sent_fields({name: value}).keys() <= properties("NewTask") for name, value in samples)
 
         dates = {*self.scheduled("kind", every=1), *self.scheduled("kind", cron="@daily", on_failure=tenure.Hook("a"))}
         assert properties("NewSchedule") <= dates
@@ -83,8 +84,8 @@ class Options(unittest.TestCase):
         plan = self.scheduled(plain, every=1, **SHARED)
         plans = [{**plan["task"], "on_failure": plan["on_failure"]}, self.scheduled(marked, every=1)["task"]]
         for new in (self.sent(plain, **SHARED), self.sent(marked), *plans):
-            assert fields_of(SHARED).items() <= new.items()
-        assert not fields_of(SHARED).keys() & self.sent(plain).keys(), "a field would replace the default of a worker"
+            assert sent_fields(SHARED).items() <= new.items()
+        assert not sent_fields(SHARED).keys() & self.sent(plain).keys(), "a field would replace the default of a worker"
 
     def test_a_submission_replaces_the_options_of_the_decorator_and_adds_headers(self) -> None:
         marked = tenure.task(name="marked", **{**SHARED, "limits": iter(["db"])})(lambda: 0)

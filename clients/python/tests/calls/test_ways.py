@@ -15,7 +15,8 @@ from unittest import TestCase, mock
 from real_cluster import TESTS, RealCluster
 
 import tenure
-from tenure._calls.options import FIELDS, fields_of
+from tenure._calls.options import FIELDS
+from tenure._submission.describe import sent_fields
 from tenure._submission.undo import record_undo
 from tenure.batch.uploads import announced
 
@@ -178,7 +179,7 @@ class Ways(RealCluster):
             "hook": lambda *task: submit("late", {"deadline_in_ms": 1, "on_failure": new(*task)}),
         }
         for way, create in ways.items():
-            self.check(way, create, lambda row, sample: fields_of({row["Python"]: sample.value}))
+            self.check(way, create, lambda row, sample: sent_fields({row["Python"]: sample.value}))
 
     def test_python(self) -> None:
         client, actions = self.client, []

@@ -106,12 +106,6 @@ def _headers(headers: Mapping[str, str]) -> dict[str, str]:
     return dict(headers)
 
 
-def _hook(hook: object) -> dict[str, Any]:
-    from ..batch.hooks import describe_hook  # A hook has options itself.
-
-    return describe_hook(hook, ())
-
-
 #: For each option, the function that returns its fields.
 FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "retries": lambda count: {"retries": count},
@@ -131,7 +125,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "headers": lambda headers: {"headers": _headers(headers)} if headers else {},
     "start": lambda when: moment("start", when),
     "deadline": lambda when: moment("deadline", when),
-    "on_failure": lambda hook: {"on_failure": _hook(hook)},
+    "on_failure": lambda hook: {"on_failure": hook},  # A hook is a task itself, which `sent_fields` describes.
     "key": lambda key: {"once_key": key} if key else {},
     "after": lambda tasks: {"after": [*map(_id, tasks)]} if tasks else {},
     "after_any": lambda tasks: {"after": [*map(_id, tasks)], "any_end": True} if tasks else {},

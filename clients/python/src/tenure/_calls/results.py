@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from .._forms.values import dumps
-from ..attempts import Attempt, Fatal, Mistake
+from ..errors import Fatal, Mistake
+
+if TYPE_CHECKING:
+    from ..attempts import Attempt
 
 
 def output_of(attempt: Attempt, result: Any) -> bytes:

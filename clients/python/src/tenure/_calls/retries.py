@@ -12,7 +12,7 @@ from typing import Any, Union
 from .._base.text import sendable
 from .._base.tokens import masked
 from .._forms.fields import millis
-from ..attempts import Fatal, Stopped
+from ..errors import Fatal, Stopped
 
 #: One class of errors, or several.
 Errors = Union[type[BaseException], Iterable[type[BaseException]]]

@@ -13,12 +13,20 @@ from numbers import Number
 from typing import Any
 from uuid import UUID
 
+_text_of: Callable[[Any], str]
+
 
 def stable(value: Any) -> Any:
     """Return an equal set whose order does not depend on the process. Any other value is returned as it is."""
     if type(value) not in (set, frozenset) or all(map(_has_fixed_hash, value)):
         return value
     return SortedSet(value) if isinstance(value, set) else SortedFrozenSet(value)
+
+
+def sort_by(text_of: Callable[[Any], str]) -> None:
+    """Set the sort key for members other than texts. It raises :class:`TypeError` for one that it cannot encode."""
+    global _text_of
+    _text_of = text_of
 
 
 def plain_type(value: object) -> type:
@@ -71,11 +79,9 @@ class SortedSet(_Sorted, set[Any]):
 
 
 def _sorted(members: Iterable[Any]) -> list[Any]:
-    from .values import canonical  # That module decodes sets with this one.
-
     def key(member: Any) -> tuple[int, str]:
         try:
-            return (0, member) if type(member) is str else (1, canonical(member))
+            return (0, member) if type(member) is str else (1, _text_of(member))
         except TypeError:  # The function has added it.
             return 2, repr(member)
 

@@ -27,7 +27,7 @@ from zoneinfo import ZoneInfo
 
 from .._base.text import json_text
 from . import models
-from .sets import stable
+from .sets import sort_by, stable
 
 T = TypeVar("T")
 
@@ -103,6 +103,9 @@ def with_sorted_sets(text: str) -> str:
 def canonical(value: Any) -> str:
     """Return a text for a value that is the same in every process. Raises :class:`TypeError` if it has none."""
     return with_sorted_sets(json_text(to_json(value, is_exact=True)))
+
+
+sort_by(canonical)
 
 
 def name_of(cls: type) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from ..attempts import running
+from .._attempt.context import running
 
 
 def parent_header() -> dict[str, str]:

@@ -13,6 +13,7 @@ from .._forms import arguments
 from .._forms.names import headers_for
 from ..tasks import Call, as_task, flattened, task_of
 from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
+from .on_failure import Hook, NewHook
 
 
 class ForeignTask(Protocol):
@@ -45,11 +46,33 @@ def describe(
         new["once_key"] = f"{new['kind'][:400]}#auto-{uuid.uuid4().hex}"
     if way == "on_failure":
         own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
-    fields = fields_of({**merged(declared, own), "headers": {**headers, **new.get("headers", {})}})
+    fields = sent_fields({**merged(declared, own), "headers": {**headers, **new.get("headers", {})}})
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
         new = Followed(new)
         new.submission = Submission(new["kind"], shown.args, shown.kwargs, headers, way)
+    return new
+
+
+def sent_fields(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields for these options, with the description of their failure hook."""
+    fields = fields_of(options)
+    if "on_failure" in fields:
+        fields["on_failure"] = describe_hook(fields["on_failure"], ())
+    return fields
+
+
+def describe_hook(hook: object, nodes: tuple[str, ...]) -> NewHook:
+    """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
+    if function := task_of(hook):
+        hook = Hook(function)
+    if not isinstance(hook, Hook):
+        raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
+    call = hook._task if isinstance(hook._task, Call) else Call(hook._task, [{}])
+    new = NewHook(describe(call, nodes, hook._options, "on_failure"))
+    new.call = call
+    if call is not hook._task:
+        del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new
 
 

@@ -7,17 +7,16 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any
 
-from .._calls.options import fields_of
 from .._compat import is_unknown_field, needs_upgrade
 from .._forms.arguments import MARK
 from ..errors import TenureError
 from ..tasks import Call
-from .describe import describe
+from .describe import describe, sent_fields
 
 
 def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType({})) -> dict[str, Any]:
     """Return the description of an undo task. Its decorator also serves other calls, and may have unfit options."""
-    new, chosen = describe(call, options=options, way="undo"), fields_of(options)
+    new, chosen = describe(call, options=options, way="undo"), sent_fields(options)
     unfit = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in chosen]
     return _without(new, unfit, "no undo task can have that")
 
@@ -30,7 +29,7 @@ def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dic
     try:
         send({"task": new})
     except TenureError as error:
-        if not (is_unknown_field(error) or needs_upgrade(error)) or fields_of(options).keys() - _SHORT_FORM:
+        if not (is_unknown_field(error) or needs_upgrade(error)) or sent_fields(options).keys() - _SHORT_FORM:
             raise
         del new["queue"]
         new["payload"] = new.pop("payload_text")

@@ -13,8 +13,8 @@ import warnings
 from collections.abc import Iterator
 from typing import Any, TextIO
 
+from .._attempt.context import CURRENT
 from .._fork import process
-from ..attempts import CURRENT
 from .messages import READ_MAX, Channel, Output
 
 

@@ -13,9 +13,10 @@ import time
 import traceback
 from types import ModuleType
 
+from .._attempt.context import CURRENT
 from .._base.clock import now
 from .._processes.marks import marked, set_mark
-from ..attempts import CURRENT, Stopped
+from ..errors import Stopped
 from . import capture, modules, programs, signals
 from .job import Job
 from .messages import Alive, Broken, Channel, Interrupt, Leftovers, Memory, Message, Outcome, Ping, Setup, Start

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from .._attempt.context import CURRENT
 from .._base.clock import now
 from .._base.text import sendable
 from .._base.tokens import masked
@@ -22,7 +23,8 @@ from .._calls.retries import MESSAGE_MAX, message_of, verdict
 from .._fork import ending_children
 from .._forms.arguments import is_from_code
 from .._submission.hooks import around, around_async
-from ..attempts import CURRENT, Attempt, Fatal, Settling
+from ..attempts import Attempt, Settling
+from ..errors import Fatal
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
 from .messages import Done, Failed, Outcome, Start, Suspension

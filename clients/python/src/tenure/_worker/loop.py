@@ -13,8 +13,8 @@ from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
+from .._attempt.context import running
 from .._fork import ending_children, process
-from ..attempts import running
 from .threads import DAEMON
 from .work import Work
 

@@ -31,8 +31,8 @@ from .._submission.hooks import ABORT_HOOKS, tell_aborted
 from .._submission.undo import record_undo
 from .._workflows.cluster import ClusterStore
 from .._workflows.workflow import Workflow
-from ..attempts import RUNNERS, Attempt, Stopped
-from ..errors import TaskFailed, TenureError, of_problem
+from ..attempts import RUNNERS, Attempt
+from ..errors import Stopped, TaskFailed, TenureError, of_problem
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
 from .context import await_hook, copy_for_attempt

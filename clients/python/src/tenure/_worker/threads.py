@@ -18,7 +18,9 @@ from functools import cache, wraps
 from types import MethodType
 from typing import Any
 
-from ..attempts import CURRENT, THREAD, Attempt, Stopped, running
+from .._attempt.context import CURRENT, running
+from ..attempts import THREAD, Attempt
+from ..errors import Stopped
 from .work import IS_POOLED, Work
 
 Method = Callable[..., Any]

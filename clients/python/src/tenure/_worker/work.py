@@ -19,7 +19,8 @@ from weakref import WeakKeyDictionary, WeakSet
 
 from .._fork import PerProcess
 from .._processes.marks import process_ids
-from ..attempts import STARTED_BY, Attempt, Stopped
+from ..attempts import STARTED_BY, Attempt
+from ..errors import Stopped
 
 
 class Work:

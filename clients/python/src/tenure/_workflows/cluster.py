@@ -16,10 +16,10 @@ from typing import Any
 from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from .._submission.undo import describe_undo
-from ..attempts import Attempt, Mistake, Stopped
+from ..attempts import Attempt
 from ..batch.jobs import PAGE
 from ..batch.uploads import describe_member, parts_of
-from ..errors import Conflict, Lost, TenureError, Unavailable
+from ..errors import Conflict, Lost, Mistake, Stopped, TenureError, Unavailable
 from ..steps.errors import Suspended
 from ..tasks import Call
 from .commands import with_whole_outputs

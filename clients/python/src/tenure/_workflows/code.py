@@ -19,7 +19,8 @@ from .._fork import ending_children
 from .._forms.arguments import Parameters
 from .._forms.fields import value_of
 from .._forms.values import to_json
-from ..attempts import Attempt, Mistake, RunningStep
+from ..attempts import Attempt, RunningStep
+from ..errors import Mistake
 from ..steps._mistakes import warn
 from ..tasks import task_of
 from .failures import error_fields

@@ -12,7 +12,8 @@ from collections.abc import Collection, Iterator
 from types import FrameType, MethodType
 from typing import Any
 
-from ..attempts import CURRENT, STEP, Attempt
+from .._attempt.context import CURRENT
+from ..attempts import STEP, Attempt
 
 
 def has_foreign_work(attempt: Attempt, parked: Collection[object]) -> bool:

@@ -18,7 +18,8 @@ from typing import Any, TypeVar
 
 from .._base.clock import now
 from .._calls.retries import members_of, message_of
-from ..attempts import STEP, Attempt, Mistake, Stopped
+from ..attempts import STEP, Attempt
+from ..errors import Mistake, Stopped
 from ..steps._coroutines import Notifier, in_thread, pass_turns
 from ..steps._mistakes import SLIPS, warn
 from ..steps.errors import StepAborted, StepFailed, Suspended

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from typing import Any, Protocol
 
 from .._forms.annotations import fitted
-from ..attempts import Attempt, Mistake
-from ..errors import Invalid
+from ..attempts import Attempt
+from ..errors import Invalid, Mistake
 from ..steps.errors import Suspended
 from ..tasks import Call
 
@@ -167,8 +167,7 @@ NAME_MAX = 128
 VALUE_MAX = 256 * 1024
 VALUES_MAX = 4 * 1024 * 1024
 
-#: The steps and the undo tasks of a task, the children of a step, and the levels of a tree of children.
-STEPS_MAX = 1000
+#: The undo tasks of a task, the children of a step, and the levels of a tree of children.
 UNDOS_MAX = 64
 CHILDREN_MAX = 100_000
 LEVELS_MAX = 16

@@ -8,7 +8,7 @@ from typing import Any
 
 from .._forms.fields import decoded, millis, moment, value_of
 from .._forms.results import retyped
-from ..attempts import Mistake
+from ..errors import Mistake
 from ..steps.errors import Suspended
 from .records import Record, as_type, check_name, reading
 

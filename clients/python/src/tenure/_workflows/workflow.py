@@ -15,7 +15,8 @@ from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
 from .._forms.fields import decoded, value_of
 from .._submission.describe import resolve
-from ..attempts import Attempt, Mistake, Stopped, key_of_effect
+from ..attempts import Attempt, key_of_effect
+from ..errors import Mistake, Stopped
 from ..steps._coroutines import in_thread
 from ..steps._mistakes import name_task, pause_for
 from ..steps.errors import StepFailed, Suspended

@@ -3,28 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, TypedDict, Union
+from typing import Any, TypedDict, Union
 
-from .._calls.options import RunOptions, given
-from .._forms.fields import check_options
-from .._submission.describe import describe
-from ..tasks import Call, TaskFunction, flattened, task_of
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-
-class Hook:
-    """A task for ``on_failure``, with options of :meth:`tenure.Client.submit` such as ``needs``.
-
-    A function or a kind gets a :class:`Failure`. A function in a :class:`Call` gets its own arguments instead.
-    """
-
-    def __init__(self, task: TaskFunction[Any, Any] | str | Call[Any], /, **options: Unpack[RunOptions]) -> None:
-        check_options(options, RunOptions)
-        self._task = task
-        self._options = given(options)
-
+from .._submission.describe import describe_hook as describe_hook
+from .._submission.on_failure import Hook as Hook
+from ..tasks import TaskFunction, flattened, task_of
 
 #: A hook, or only its function. Neither has a JSON form, so neither can be meant as the argument of a task.
 OnFailure = Union[Hook, TaskFunction[Any, Any]]
@@ -61,26 +44,6 @@ class Failure(_FailedTask):
     #: The number of failed tasks, and of all tasks.
     failed: int
     total: int
-
-
-class NewHook(dict[str, Any]):
-    """The description of a hook. A run without a cluster also needs its call."""
-
-    call: Call[Any]
-
-
-def describe_hook(hook: object, nodes: tuple[str, ...]) -> NewHook:
-    """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
-    if function := task_of(hook):
-        hook = Hook(function)
-    if not isinstance(hook, Hook):
-        raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
-    call = hook._task if isinstance(hook._task, Call) else Call(hook._task, [{}])
-    new = NewHook(describe(call, nodes, hook._options, "on_failure"))
-    new.call = call
-    if call is not hook._task:
-        del new["payload_text"]  # The node gives the failure to a hook without an input.
-    return new
 
 
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:

@@ -11,12 +11,12 @@ from itertools import islice
 from typing import Any, TypedDict
 
 from .._base.text import json_text
-from .._calls.options import TaskOptions, fields_of
+from .._calls.options import TaskOptions
 from .._forms.fields import millis
 from .._forms.values import with_sorted_sets
-from .._submission.describe import describe
+from .._submission.describe import describe, describe_hook, sent_fields
 from ..tasks import Call
-from .hooks import OnFailure, describe_hook
+from .hooks import OnFailure
 
 #: The description of a new task.
 NewTask = dict[str, Any]
@@ -53,7 +53,7 @@ def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, A
 
 def signature_of(options: Mapping[str, Any]) -> str:
     """Return a hash of the options that each run must repeat. Of a task, the cluster compares the kind and input."""
-    shared = fields_of({**options, "keep": None, "headers": None})
+    shared = sent_fields({**options, "keep": None, "headers": None})
     shared.get("limits", []).sort()  # They may come from a set.
     return hashlib.sha256(json.dumps(shared, sort_keys=True).encode()).hexdigest()
 

@@ -24,7 +24,8 @@ from .._base.decorators import is_same_code
 from .._calls.results import output_of
 from .._forms.arguments import encode
 from .._forms.values import dumps
-from ..attempts import Attempt, Mistake, Settling, current
+from ..attempts import Attempt, Settling, current
+from ..errors import Mistake
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import Call, TaskFunction
 from ._inputs import Inputs, bare_call, misfit

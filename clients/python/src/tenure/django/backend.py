@@ -18,8 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from .._forms.fields import decoded, result_of
 from .._submission.describe import describe
-from ..attempts import Fatal
-from ..errors import NotFound, TenureError
+from ..errors import Fatal, NotFound, TenureError
 from ..tasks import Call
 from ._commit import on_commit
 from ._inputs import misfit

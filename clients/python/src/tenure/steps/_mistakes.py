@@ -8,22 +8,25 @@ import re
 import sys
 import traceback
 from contextvars import Context
+from typing import TYPE_CHECKING
 
 from .._base.tokens import masked
 from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
-from .._workflows.records import STEPS_MAX
-from ..attempts import Attempt, Fatal, Mistake, Stopped
+from ..errors import Fatal, Mistake, Stopped
 from .errors import Suspended
 from .methods import _WithOptions
 from .races import First, Started
+
+if TYPE_CHECKING:
+    from ..attempts import Attempt
 
 
 def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Suspended | None:
     """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
-    is_mistake = isinstance(error, Mistake) if is_of_step else any(map(_is_slip, members_of(error)))
+    is_mistake = isinstance(error, Mistake) if is_of_step else any(_is_slip(attempt, it) for it in members_of(error))
     if not (is_mistake and attempt._pauses_at_mistakes) and not _is_chosen(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
@@ -53,29 +56,30 @@ def warn(attempt: Attempt, text: str) -> None:
     Context().run(logging.getLogger("tenure").warning, "%s: %s", attempt.attempt, text)
 
 
-def _is_slip(error: BaseException) -> bool:
+def _is_slip(attempt: Attempt, error: BaseException) -> bool:
     if isinstance(error, Fatal):  # A stored failure also has the class of its cause.
         return isinstance(error, Mistake)
-    return isinstance(error, SLIPS) or _is_unknown_attribute(error) or _is_wrong_call(error)
+    classes = type(attempt), _WithOptions, Started, First  # A function uses its workflow through these.
+    return isinstance(error, SLIPS) or _is_unknown_attribute(error, classes) or _is_wrong_call(error, classes)
 
 
-def _is_unknown_attribute(error: BaseException) -> bool:
+def _is_unknown_attribute(error: BaseException, classes: tuple[type, ...]) -> bool:
     """Return true if a module or an object of a workflow lacks a name. Python 3.9 tells that only in the message."""
     if type(error) is not AttributeError:
         return False
     if re.match(r"(partially initialized )?module .* has no attribute", str(error)):
         return True
     if hasattr(error, "obj"):
-        return type(error.obj) in _CLASSES
-    return any(str(error).startswith(f"'{cls.__name__}' object has no") for cls in _CLASSES)
+        return type(error.obj) in classes
+    return any(str(error).startswith(f"'{cls.__name__}' object has no") for cls in classes)
 
 
-def _is_wrong_call(error: BaseException) -> bool:
+def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
     """Return true if a method of a workflow does not take its arguments. Such a call has no frame in the traceback."""
     if type(error) is not TypeError:
         return False
     label = "__qualname__" if sys.version_info >= (3, 10) else "__name__"
-    methods = (getattr(cls, name) for cls in _CLASSES for name in dir(cls) if not name.startswith("_"))
+    methods = (getattr(cls, name) for cls in classes for name in dir(cls) if not name.startswith("_"))
     return any(str(error).startswith(f"{getattr(it, label)}() ") for it in methods if inspect.isfunction(it))
 
 
@@ -88,5 +92,5 @@ def _is_chosen(attempt: Attempt, error: Exception) -> bool:
 #: The errors that no program raises on purpose.
 SLIPS = (NameError, ImportError, SyntaxError)
 
-#: The classes through which a function uses its workflow.
-_CLASSES = (Attempt, _WithOptions, Started, First)
+#: The largest number of steps of a task.
+STEPS_MAX = 1000

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from ..attempts import Attempt, Fatal
-from ..errors import TaskFailed
+from ..errors import Fatal, TaskFailed
+
+if TYPE_CHECKING:
+    from ..attempts import Attempt
 
 
 class StepFailed(Fatal):

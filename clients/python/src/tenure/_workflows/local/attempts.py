@@ -9,7 +9,8 @@ from typing import Any
 from ..._calls.results import effects_of, output_of
 from ..._calls.retries import message_of
 from ..._forms.fields import value_of
-from ...attempts import Attempt, Fatal, Mistake, Settling, begun_attempts
+from ...attempts import Attempt, Settling, begun_attempts
+from ...errors import Fatal, Mistake
 from ...steps.errors import Suspended
 from ...tasks import Call
 from .loop import waiting_tasks

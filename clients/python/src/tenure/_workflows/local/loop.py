@@ -9,7 +9,8 @@ from contextlib import closing
 from contextvars import copy_context
 from typing import Any
 
-from ...attempts import CURRENT, Attempt
+from ..._attempt.context import CURRENT
+from ...attempts import Attempt
 from ..event_loop import _callbacks
 
 #: A function that returns the value of a coroutine.

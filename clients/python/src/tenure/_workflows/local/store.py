@@ -14,10 +14,11 @@ from typing import Any
 
 from ..._forms.fields import date_of
 from ..._submission.undo import describe_undo
-from ...attempts import Mistake
 from ...batch.uploads import describe_member
+from ...errors import Mistake
+from ...steps._mistakes import STEPS_MAX
 from ...tasks import Call
-from ..records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
+from ..records import CHILDREN_MAX, LEVELS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
 from .inbox import Inbox
 
 #: A call with the description of its task.

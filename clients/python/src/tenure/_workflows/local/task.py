@@ -13,11 +13,13 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from ..._attempt.context import CURRENT
 from ..._calls.retries import message_of
 from ..._forms.names import names_in
 from ..._forms.values import dumps
-from ...attempts import CURRENT, Attempt, Fatal, Settling
+from ...attempts import Attempt, Settling
 from ...batch.hooks import Failure
+from ...errors import Fatal
 from ...steps.errors import Suspended
 from ...tasks import Call, as_task
 from ..workflow import Workflow

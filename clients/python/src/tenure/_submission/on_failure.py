@@ -1,0 +1,32 @@
+"""The task that the option ``on_failure`` names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from .._calls.options import RunOptions, given
+from .._forms.fields import check_options
+from ..tasks import Call, TaskFunction
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+class Hook:
+    """A task for ``on_failure``, with options of :meth:`tenure.Client.submit` such as ``needs``.
+
+    A function or a kind gets a :class:`Failure`. A function in a :class:`Call` gets its own arguments instead.
+    """
+
+    __module__ = "tenure.batch.hooks"
+
+    def __init__(self, task: TaskFunction[Any, Any] | str | Call[Any], /, **options: Unpack[RunOptions]) -> None:
+        check_options(options, RunOptions)
+        self._task = task
+        self._options = given(options)
+
+
+class NewHook(dict[str, Any]):
+    """The description of a hook. A run without a cluster also needs its call."""
+
+    call: Call[Any]
