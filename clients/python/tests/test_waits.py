@@ -13,6 +13,7 @@ from real_cluster import RealCluster
 from test_cluster import Cluster
 
 import tenure
+from tenure._attempt.state import state_of
 from tenure._worker.waits import Waits
 from tenure.attempts import Wait
 
@@ -51,7 +52,7 @@ class Rule(unittest.TestCase):
         attempt = context.run(tenure.current)
         waits = [context.run(Wait, task) for task in ("t9", "t9", "t10", "", "typo")]
         for wait, oldest in zip(waits, ("t9", "t9", "t10", None, None)):
-            assert attempt._oldest_awaited() == oldest
+            assert state_of(attempt).waits.oldest() == oldest
             wait.end()
 
 

@@ -1,5 +1,6 @@
 """Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
 
+from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry
 from ._forms.values import register_type
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
@@ -39,7 +40,7 @@ from .tasks import Call, TaskFunction, on_process_start, task
 from .worker import Worker
 
 # A function that is called directly has no worker to give it steps, and their engine lies above attempts.
-Attempt._single_step = _SingleStep
+_Steps.single = _SingleStep
 
 __all__ = [
     "FOREVER",

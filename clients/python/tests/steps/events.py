@@ -11,6 +11,7 @@ from typing import Any
 
 import tenure
 from steps.flows import DAY, SEEN, fail, note, pack, text
+from tenure._attempt.state import state_of
 
 
 async def together(*branches: Any) -> list[Any]:
@@ -58,7 +59,9 @@ async def wait_beside_code() -> None:
 @tenure.task(retries=0)
 async def fail_beside_code() -> None:
     run = tenure.current()
-    await together(run.step_async("slow", until, lambda: run._ending), run.step_async("mail", fail, OSError("down")))
+    await together(
+        run.step_async("slow", until, lambda: state_of(run).ending.error), run.step_async("mail", fail, OSError("down"))
+    )
 
 
 @tenure.task(retries=0)
@@ -153,10 +156,12 @@ async def fail_in_branch(is_slip: bool, is_parked: bool) -> None:
     await run.step_async("charge", text)
 
     async def branch() -> None:
-        await until(lambda: run._steps.operations.parked if is_parked else run._running)
+        await until(
+            lambda: state_of(run).steps.workflow.operations.parked if is_parked else state_of(run).steps.running
+        )
         raise NameError("loger") if is_slip else tenure.Fatal("no stock")
 
-    code = until, lambda: run._steps.operations.is_closed
+    code = until, lambda: state_of(run).steps.workflow.operations.is_closed
     await together(run.signal_async("go") if is_parked else run.step_async("slow", *code), branch())
 
 
@@ -165,7 +170,7 @@ async def cancel_sibling(is_race: bool, is_parked: bool) -> None:
     run = tenure.current()
     await run.step_async("charge", text)
     slow = asyncio.ensure_future(run.signal_async("go") if is_parked else run.step_async("slow", until, bool))
-    await until(lambda: run._steps.operations.parked or run._running)
+    await until(lambda: state_of(run).steps.workflow.operations.parked or state_of(run).steps.running)
     if is_race:
         await run.step_async("fast", text)
     slow.cancel()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import tenure
+from tenure._attempt.state import state_of
 
 
 @tenure.task(retries=0)
@@ -23,7 +24,7 @@ def catch_waits() -> Any:
 
 def until_drain() -> int:
     Path("begun").touch()
-    while not tenure.current()._must_hand_over():
+    while not state_of(tenure.current()).host.is_draining():
         time.sleep(0.01)
     return os.getppid()
 

@@ -10,6 +10,7 @@ from unittest import mock
 
 from real_cluster import RealCluster
 
+from tenure._attempt.state import state_of
 from tenure._base.clock import now
 from tenure._worker.messages import Channel, Lease, Start
 from tenure._worker.registration import Registration
@@ -78,4 +79,4 @@ class Leases(unittest.TestCase):
             attempts = [runner._attempt(start), runner._attempt(start._replace(survives=3600))]
             for left, wanted in ((-1, [False, True]), (-3601, [False, False]), (3600, [True, True])):
                 runner.handle(Lease(now() + left))
-                assert [attempt._has_lease() for attempt in attempts] == wanted
+                assert [state_of(attempt).host.has_lease() for attempt in attempts] == wanted

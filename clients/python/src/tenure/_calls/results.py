@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
+from .._attempt.state import state_of
 from .._forms.values import dumps
 from ..errors import Fatal, Mistake
 
@@ -26,7 +27,7 @@ def output_of(attempt: Attempt, result: Any) -> bytes:
 
 def effects_of(attempt: Attempt) -> list[Any]:
     """Return the effects as plain data, and refuse further ones. Raises :class:`Fatal` if they have no such form."""
-    effects = attempt._seal_effects()
+    effects = state_of(attempt).effects.seal()
     try:
         return json.loads(json.dumps(effects)) if effects else []
     except Exception as error:
@@ -40,7 +41,7 @@ def way_out(task: str) -> str:
 
 def _refusal(attempt: Attempt, why: str) -> Fatal:
     """Return an error that pauses a task with steps, and fails any other one."""
-    return Mistake(why) if attempt._has_steps else Fatal(why)
+    return Mistake(why) if state_of(attempt).steps.are_stored else Fatal(why)
 
 
 #: Maximum size of a result in bytes. A larger one must be stored elsewhere.

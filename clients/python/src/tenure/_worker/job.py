@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from .._attempt.context import CURRENT
-from .._base.clock import now
+from .._attempt.state import state_of
 from .._base.text import sendable
 from .._base.tokens import masked
 from .._calls.results import effects_of, output_of, way_out
@@ -43,6 +43,9 @@ class Job:
     #: The awaited task that the supervisor knows of.
     awaited: str | None = None
 
+    def __post_init__(self) -> None:
+        self.state = state_of(self.attempt)
+
     def call(self, loop: Callable[[], asyncio.AbstractEventLoop]) -> Outcome:
         """Run the function in this thread. If a plain decorator hides that it is ``async``, it goes on in the loop."""
         CURRENT.set(self.attempt)
@@ -58,11 +61,11 @@ class Job:
                         self.thread = None
                 if inspect.isawaitable(result):
                     result = self._await(result, loop())
-                output, self.attempt._result = output_of(self.attempt, result), result
+                output, self.state.result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
-            if self.attempt._steps is not None:
-                self.attempt._steps.blame_for(error)
+            if self.state.steps.workflow is not None:
+                self.state.steps.workflow.blame_for(error)
             return self.failed(error)
         finally:
             self._name_shared_threads()
@@ -76,12 +79,12 @@ class Job:
                 with self._until_suspended():
                     call = self._bound()
                     with ending_children():
-                        result = await self.attempt._run_async(call())
-                    output, self.attempt._result = output_of(self.attempt, result), result
+                        result = await self.state.steps.run_async(call())
+                    output, self.state.result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
-            if self.attempt._steps is not None:
-                await self.attempt._steps.blame_for_async(error)
+            if self.state.steps.workflow is not None:
+                await self.state.steps.workflow.blame_for_async(error)
             return self.failed(error)
         finally:
             self._name_shared_threads()
@@ -97,7 +100,7 @@ class Job:
 
     def failed(self, error: BaseException) -> Failed:
         """Return the outcome for an error."""
-        message = message_of(error, is_qualified=self.attempt._qualifies_errors)
+        message = message_of(error, is_qualified=self.state.qualifies_errors)
         retry, delay_ms = verdict(error, self.function.retry_on if self.function else None)
         return Failed(self.start.fence, message, retry, _trace(error), delay_ms)
 
@@ -112,14 +115,9 @@ class Job:
             part = None
         return {"fraction": part, "text": sendable(str(text)[:MESSAGE_MAX])}
 
-    def is_overdue(self) -> bool:
-        """Return true if a step has ended the attempt, and the time for its code to end has passed."""
-        stop_at = self.attempt._stop_at
-        return stop_at is not None and stop_at <= now() and self.attempt._ending is not None
-
     def ending(self) -> Outcome:
         """Return the outcome of an attempt that a step has ended."""
-        ending = self.attempt._ending
+        ending = self.state.ending.error
         assert ending is not None
         return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
@@ -129,8 +127,8 @@ class Job:
 
     def _name_shared_threads(self) -> None:
         """Warn of each thread that has used the attempt and outlives the function, since it may serve other tasks."""
-        for thread in Work.of(self.attempt).threads() if self.attempt._users else ():
-            if thread.ident in self.attempt._users:
+        for thread in Work.of(self.attempt).threads() if self.state.users else ():
+            if thread.ident in self.state.users:
                 logging.getLogger("tenure").warning(
                     "the thread %s has acted as %s and outlives it; join it, or make it a daemon if tasks share it",
                     thread.name,
@@ -142,7 +140,8 @@ class Job:
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
-            pause_for_input(self.attempt, error, is_from_code=not self.function or is_from_code(*self.attempt._input))
+            input = self.state.assignment.input
+            pause_for_input(self.attempt, error, is_from_code=not self.function or is_from_code(*input))
             raise
 
     def _with_arguments(self) -> Callable[[], Any]:
@@ -151,25 +150,25 @@ class Job:
         if self.start.may_repeat and self.function._declared.get("at_most_once"):
             text = "%s may run twice: the decorator of `%s` has at_most_once, but the submission has not"
             logging.getLogger("tenure").warning(text, self.start.task, self.start.kind)
-        args, kwargs = self.attempt._arguments()
+        args, kwargs = self.state.arguments()
         return partial(self.function.function, *args, **kwargs)
 
     def _await(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
         async def call() -> Any:
             async with around_async(self.attempt, only_async=True):
                 with self._until_suspended():
-                    self.attempt._result = await self.attempt._run_async(result)
-            return self.attempt._result
+                    self.state.result = await self.state.steps.run_async(result)
+            return self.state.result
 
         ended: Future[asyncio.Future[Any]] = Future()
         loop.call_soon_threadsafe(self.spawn, call(), ended.set_result)
         return ended.result().result()
 
     def _outcome(self, output: bytes) -> Outcome:
-        attempt = self.attempt
+        state = self.state
         with self._until_suspended():
-            done = Done(self.start.fence, output, effects_of(attempt), attempt._has_steps, attempt._gives_way)
-        return done if attempt._ending is None else self.ending()
+            done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.gives_way)
+        return done if state.ending.error is None else self.ending()
 
     def _suspension(self, ending: Suspended) -> Suspension:
         try:

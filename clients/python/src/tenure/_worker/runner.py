@@ -12,18 +12,22 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import Context, copy_context
+from dataclasses import dataclass
 from functools import partial
 from queue import SimpleQueue
 from types import ModuleType
 from typing import Any
 
+from .._attempt.host import Host
+from .._attempt.state import Assignment, state_of
 from .._base.clock import now
 from .._fork import process
 from .._forms.fields import date_of, encoded
 from .._forms.names import names_in
+from .._forms.values import dumps
 from .._http import Transport
 from .._http.find import Place
 from .._submission.describe import call_of
@@ -279,9 +283,11 @@ class Runner:
 
     def _finish(self, outcome: Outcome) -> None:
         job = self.jobs[outcome.fence]
-        attempt = job.attempt
+        attempt, ending = job.attempt, job.state.ending
         # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
-        may_run_on = attempt._is_in_step or job.is_overdue() or isinstance(attempt._ending, asyncio.CancelledError)
+        may_run_on = (
+            job.state.steps.are_active or ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
+        )
         if attempt.stopped.is_set() or may_run_on:
             threading.Thread(target=self._await_work, args=(attempt, outcome), name="tenure-stop", daemon=True).start()
         else:
@@ -290,19 +296,19 @@ class Runner:
     def _await_work(self, attempt: Attempt, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
-        while (attempt._is_in_step or not Work.of(attempt).has_ended()) and not self._is_ending:
+        while (state_of(attempt).steps.are_active or not Work.of(attempt).has_ended()) and not self._is_ending:
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
             time.sleep(WORK_PAUSE)
         self._report(outcome)
 
     def _report(self, outcome: Outcome) -> None:
-        self.jobs.pop(outcome.fence).attempt._has_ended = True
+        self.jobs.pop(outcome.fence).state.has_ended = True
         self.end(outcome)
 
     def _tell_aborted(self, aborted: Aborted) -> None:
-        attempt = self._attempt(Start(*aborted.start))
-        attempt._has_ended, attempt._has_retry = True, None
+        attempt = self._attempt(Start(*aborted.start), is_aborted=True)
+        state_of(attempt).has_ended = True
         attempt.stop()
         error = TaskFailed(f"{attempt.task}: {aborted.message}", task=attempt.task, state=aborted.state)
         run = copy_for_attempt(self._context).run
@@ -310,18 +316,14 @@ class Runner:
         thread.start()
         self._telling = [*filter(threading.Thread.is_alive, self._telling), thread]
 
-    def _attempt(self, start: Start) -> Attempt:
-        fence = start.fence
+    def _attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
         attempt = Attempt(
             task=start.task,
             attempt=start.attempt,
-            fence=fence,
+            fence=start.fence,
             once_key=start.once_key,
             checkpoint=start.checkpoint,
-            save=lambda data: self._request(fence, "checkpoint", encoded(data, "checkpoint")),
             previous=start.previous,
-            undo=partial(self._undo, fence),
-            write=lambda _, line: self._log(fence, line),
             kind=start.kind,
             headers=start.headers,
             parent=start.parent,
@@ -329,40 +331,20 @@ class Runner:
             resources=start.resources,
             gpu_ids=start.gpu_ids,
         )
-        attempt._on_wait = partial(self._lend, fence)
-        attempt._has_steps, attempt._steps_key, attempt._open_steps = start.has_steps, start.step_key, self._workflow
-        attempt._is_in_workflow = start.has_steps or start.is_child or start.undoes_step
-        attempt.restarts, attempt._may_repeat = start.restarts, start.may_repeat
-        attempt._function = self._functions.get(start.kind)
-        attempt._input, attempt._has_retry = (start.payload, names_in(start.headers or {}, start.kind)), self._has_retry
-        attempt._has_lease = lambda: now() < self._lease.until + start.survives
-        attempt._must_hand_over = lambda: self._lease.is_draining
+        attempt.restarts = start.restarts
+        input = start.payload, names_in(start.headers or {}, start.kind)
+        is_in_workflow = start.has_steps or start.is_child or start.undoes_step
+        assignment = Assignment(
+            self._functions.get(start.kind), input, is_in_workflow, start.step_key, start.may_repeat
+        )
+        state_of(attempt).assign(_RunnerHost(self, start, is_aborted), assignment, has_steps=start.has_steps)
         return attempt
-
-    def _has_retry(self, attempt: Attempt) -> bool:
-        try:
-            budget = self._connect(attempt.fence).send("GET", f"/v1/tasks/{attempt.task}/explain").json().get("budget")
-        except TenureError:
-            return False
-        return bool(budget and budget["failures"] < budget["retries"])
-
-    def _workflow(self, attempt: Attempt) -> Workflow:
-        attempt._tasks = Work.of(attempt).tasks
-        function, store = attempt._function, ClusterStore(attempt, partial(self._connect, attempt.fence))
-        return Workflow(attempt, store, function.retry_on if function else None, has_steps=attempt._has_steps)
 
     def _connect(self, fence: int) -> Transport:
         self._refuse_forks()
         if self._http is None:
             self._http = Transport(Place.unpacked(self._request(fence, PLACE, {})))
         return self._http
-
-    def _undo(self, fence: int, kind: Any, args: Sequence[Any], **options: Any) -> None:
-        def send(body: dict[str, Any]) -> None:
-            # A text may be a member of an enum, which a message cannot carry.
-            self._request(fence, "undo", json.loads(json.dumps(body)))
-
-        record_undo(call_of(kind, args, {}), options, send)
 
     def _request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:
         self._refuse_forks()
@@ -377,15 +359,60 @@ class Runner:
         if process() != self._process:
             raise TenureError("a forked child cannot use the attempt of its parent process", code="usage")
 
-    def _log(self, fence: int, line: bytes) -> None:
-        if process() == self._process:
-            self.channel.send(Output(fence, line, None))
+
+@dataclass
+class _RunnerHost(Host):
+    """Serves one attempt through the supervisor of its runner."""
+
+    runner: Runner
+    start: Start
+    #: True if the task has ended, and the attempt exists only for the hooks.
+    is_aborted: bool
+
+    def save(self, state: Any) -> None:
+        self.runner._request(self.start.fence, "checkpoint", encoded(dumps(state).encode(), "checkpoint"))
+
+    def undo(self, kind: Any, args: Sequence[Any], options: Mapping[str, Any]) -> None:
+        def send(body: dict[str, Any]) -> None:
+            # A text may be a member of an enum, which a message cannot carry.
+            self.runner._request(self.start.fence, "undo", json.loads(json.dumps(body)))
+
+        record_undo(call_of(kind, args, {}), options, send)
+
+    def write(self, offset: int, line: bytes) -> None:
+        if process() == self.runner._process:
+            self.runner.channel.send(Output(self.start.fence, line, None))
         else:
             print(line.decode(), end="", flush=True)
 
-    def _lend(self, fence: int, is_waiting: bool) -> None:
-        if process() == self._process:
-            self.channel.send(Waiting(fence, is_waiting))
+    def lend(self, is_waiting: bool) -> None:
+        if process() == self.runner._process:
+            self.runner.channel.send(Waiting(self.start.fence, is_waiting))
+
+    def has_lease(self) -> bool:
+        return now() < self.runner._lease.until + self.start.survives
+
+    def is_draining(self) -> bool:
+        return self.runner._lease.is_draining
+
+    def has_retry(self, attempt: Attempt) -> bool:
+        if self.is_aborted:
+            return False
+        try:
+            budget = self._connect().send("GET", f"/v1/tasks/{attempt.task}/explain").json().get("budget")
+        except TenureError:
+            return False
+        return bool(budget and budget["failures"] < budget["retries"])
+
+    def open_steps(self, attempt: Attempt) -> Workflow:
+        function, store = state_of(attempt).assignment.function, ClusterStore(attempt, self._connect)
+        return Workflow(attempt, store, function.retry_on if function else None, has_steps=self.start.has_steps)
+
+    def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
+        return Work.of(attempt).tasks()
+
+    def _connect(self) -> Transport:
+        return self.runner._connect(self.start.fence)
 
 
 def _news_of(job: Job) -> Iterator[Message]:
@@ -393,10 +420,10 @@ def _news_of(job: Job) -> Iterator[Message]:
     fence, attempt = job.start.fence, job.attempt
     if progress := job.progress():
         yield Progress(fence, **progress)
-    if (task := attempt._oldest_awaited()) != job.awaited:
+    if (task := state_of(attempt).waits.oldest()) != job.awaited:
         job.awaited = task
         yield Awaited(fence, task)
-    if job.is_overdue() and not attempt.stopped.is_set():
+    if job.state.ending.is_overdue() and not attempt.stopped.is_set():
         yield Output(fence, b"[tenure: a step has ended this attempt, but its code goes on; stopping it]\n", None)
         yield Overdue(fence, pack(job.ending()))
 

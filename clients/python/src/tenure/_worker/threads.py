@@ -19,6 +19,7 @@ from types import MethodType
 from typing import Any
 
 from .._attempt.context import CURRENT, running
+from .._attempt.state import state_of
 from ..attempts import THREAD, Attempt
 from ..errors import Stopped
 from .work import IS_POOLED, Work
@@ -85,7 +86,7 @@ def _bound(attempt: Attempt, function: Method) -> Method:
 
     def call(*args: Any, **kwargs: Any) -> Any:
         with _within(attempt), work.call():
-            if attempt.stopped.is_set() and (attempt._has_ended or not is_cleanup):
+            if attempt.stopped.is_set() and (state_of(attempt).has_ended or not is_cleanup):
                 raise Stopped
             return function(*args, **kwargs)
 

@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
+from .._attempt.state import state_of
 from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from .._submission.undo import describe_undo
@@ -155,7 +156,7 @@ class ClusterStore:
                     noted.add(note)
                     logging.getLogger("tenure").warning("%s: %s", note, error)
             pause = min(max(2 * pause, shortest), longest)
-            if self._attempt.stopped.wait(pause) or self._attempt._has_ended:
+            if self._attempt.stopped.wait(pause) or state_of(self._attempt).has_ended:
                 raise Stopped
 
 

@@ -14,12 +14,14 @@ from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, Optional
 
+from .._attempt.state import state_of
+from .._attempt.steps import RunningStep
 from .._base.text import json_text
 from .._fork import ending_children
 from .._forms.arguments import Parameters
 from .._forms.fields import value_of
 from .._forms.values import to_json
-from ..attempts import Attempt, RunningStep
+from ..attempts import Attempt
 from ..errors import Mistake
 from ..steps._mistakes import warn
 from ..tasks import task_of
@@ -53,7 +55,7 @@ class CodeRun:
 
     async def run(self, is_async: bool) -> None:
         try:
-            with self._attempt._within(self.step):
+            with state_of(self._attempt).steps.within(self.step):
                 self._value, self.error = (
                     await asyncio.wait_for(self._awaited(), self._timeout) if is_async else self._blocking()
                 )
@@ -97,7 +99,7 @@ class CodeRun:
     def _called(self) -> End:
         try:
             # A thread stays in the step after a timeout or a cancellation.
-            with self._attempt._within(self.step), ending_children():
+            with state_of(self._attempt).steps.within(self.step), ending_children():
                 return self._code(), None
         except Exception as error:
             return None, error

@@ -13,7 +13,9 @@ from types import FrameType, MethodType
 from typing import Any
 
 from .._attempt.context import CURRENT
-from ..attempts import STEP, Attempt
+from .._attempt.state import state_of
+from .._attempt.steps import STEP
+from ..attempts import Attempt
 
 
 def has_foreign_work(attempt: Attempt, parked: Collection[object]) -> bool:
@@ -22,7 +24,8 @@ def has_foreign_work(attempt: Attempt, parked: Collection[object]) -> bool:
         context = getattr(timer, "_context", {})
         if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
             return True
-    tasks = {task for task in (attempt._root, *attempt._tasks()) if task}
+    state = state_of(attempt)
+    tasks = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task}
     if not (busy := {task for task in tasks if task not in parked and _is_busy(task)}):
         return False
     # A branch may queue behind a sibling that waits. A lock that only other attempts hold is foreign.

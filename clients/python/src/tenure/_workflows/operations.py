@@ -16,9 +16,10 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from .._base.clock import now
+from .._attempt.state import state_of
+from .._attempt.steps import STEP
 from .._calls.retries import members_of, message_of
-from ..attempts import STEP, Attempt
+from ..attempts import Attempt
 from ..errors import Mistake, Stopped
 from ..steps._coroutines import Notifier, in_thread, pass_turns
 from ..steps._mistakes import SLIPS, warn
@@ -34,6 +35,7 @@ class Operations:
 
     def __init__(self, attempt: Attempt, end: Callable[[BaseException], None]) -> None:
         self.attempt = attempt
+        self.state = state_of(attempt)
         self.end = end
         self.names: set[str] = set()
         self.active: set[Operation] = set()
@@ -79,8 +81,7 @@ class Operations:
                 self.parked[operation] = awaits
             if not self.active:
                 self.idle.notify()
-                if self.attempt._ending is not None:
-                    self.attempt._stop_at = min(self.attempt._stop_at or float("inf"), now() + self.grace)
+                self.state.ending.stop_within(self.grace)
 
     def wake(self, *operations: Operation) -> None:
         with self._lock:
@@ -95,14 +96,14 @@ class Operations:
         return Suspended(first, also=others)
 
     def refuse_after_ending(self) -> None:
-        ending = self.attempt._ending
+        ending = self.state.ending.error
         if isinstance(ending, Suspended):
             raise Suspended(**{name: getattr(ending, name) for name in _SUSPENSION})
         if ending is not None:
             raise StepAborted(message_of(ending)) from ending
 
     def refuse_after_stop(self) -> None:
-        if self.attempt.stopped.is_set() or self.attempt._has_ended:
+        if self.attempt.stopped.is_set() or self.state.has_ended:
             raise Stopped
 
     def refuse_after_race(self) -> None:
@@ -111,7 +112,7 @@ class Operations:
 
     def yields_to(self, error: BaseException | None) -> bool:
         """Return true if an error of the function replaces the ending. A timeout only reports the cancellation."""
-        if self.cancellation is None or self.cancellation is not self.attempt._ending:
+        if self.cancellation is None or self.cancellation is not self.state.ending.error:
             return False
         return isinstance(error, Exception) and not any(
             isinstance(it, asyncio.TimeoutError) for one in members_of(error) for it in (one, one.__context__)
@@ -150,8 +151,9 @@ class Operation:
     def __init__(self, operations: Operations, name: str, is_async: bool, *, is_new: bool = True) -> None:
         self._all = operations
         self._attempt = operations.attempt
+        self._state = operations.state
         self._is_new = is_new
-        self._outer = step if (step := STEP.get(None)) in self._attempt._running else None
+        self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self.name = name
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
@@ -185,7 +187,7 @@ class Operation:
             if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
                 self._end(error)
         finally:
-            if self._attempt._ending is not None:
+            if self._state.ending.error is not None:
                 self._all.wake(*self._all.parked)
             self._all.move(self)
             if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
@@ -203,7 +205,7 @@ class Operation:
         if not self.is_async:
             raise self._all.suspension(name)
         self._all.move(self, awaits=name)
-        await self.woken.until(lambda: self not in self._all.parked or self._attempt._ending is not None)
+        await self.woken.until(lambda: self not in self._all.parked or self._state.ending.error is not None)
         self.refuse_if_late()
 
     def refuse_if_late(self) -> None:
@@ -213,7 +215,7 @@ class Operation:
             raise _LeftBehind
 
     def _is_left_behind(self) -> bool:
-        return self._all.is_closed and self.task not in (None, self._attempt._root)
+        return self._all.is_closed and self.task not in (None, self._state.steps.root)
 
     def _enter(self) -> None:
         if self._outer:
@@ -221,7 +223,7 @@ class Operation:
             self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; move it out of that")
             self._outer.mistake.unstored = self._outer.name
             raise self._outer.mistake
-        if self._attempt._stop_at is not None:
+        if self._state.ending.stop_at is not None:
             self._all.grace = min(self._all.grace, SHORT_GRACE)
         self.refuse_if_late()
         if self._is_new:
@@ -229,10 +231,10 @@ class Operation:
         self._all.move(self, is_active=True)
 
     def _end(self, error: BaseException) -> None:
-        attempt = self._attempt
-        if isinstance(error, asyncio.CancelledError) and attempt._ending is None and not attempt.stopped.is_set():
+        attempt, state = self._attempt, self._state
+        if isinstance(error, asyncio.CancelledError) and state.ending.error is None and not attempt.stopped.is_set():
             self._note_cancellation()
-        elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and attempt._pauses_at_mistakes:
+        elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and state.pauses_at_mistakes:
             mistake = Mistake(message_of(error))
             mistake.__cause__ = error
             self._all.end(mistake)

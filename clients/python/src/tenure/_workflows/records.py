@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol
 
+from .._attempt.state import state_of
 from .._forms.annotations import fitted
 from ..attempts import Attempt
 from ..errors import Invalid, Mistake
@@ -55,7 +56,7 @@ class Records:
         self._store = store
         self._by_name: dict[str, Record] = {}
         self._reading = threading.Lock()
-        self.is_read = not attempt._has_steps
+        self.is_read = not state_of(attempt).steps.are_stored
         #: True if an answer has said that an operator drains the worker.
         self.is_draining = False
 
@@ -81,7 +82,7 @@ class Records:
     def note(self, record: Record) -> Record:
         """Keep the answer to a change, and return it."""
         self._by_name[record["name"]] = record
-        self._attempt._has_steps = True
+        state_of(self._attempt).steps.are_stored = True
         self.is_draining |= record.get("is_draining", False)
         return record
 

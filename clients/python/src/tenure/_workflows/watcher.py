@@ -59,13 +59,13 @@ class Watcher:
             await asyncio.sleep(LOOK_INTERVAL)
         if self._all.changes != changes:
             return
-        if not self._all.is_closed or self._attempt._root in self._parked_tasks():
+        if not self._all.is_closed or self._all.state.steps.root in self._parked_tasks():
             self._suspend(is_busy)
         self._all.wake(*self._all.parked)
 
     def _suspend(self, is_busy: bool) -> None:
-        suspension, root = self._all.suspension(), self._attempt._root
-        self._attempt._end_with(suspension)
+        suspension, root = self._all.suspension(), self._all.state.steps.root
+        self._all.state.ending.note(suspension)
         if is_busy:
             warn_of_foreign_work(self._attempt, suspension.step)
             if root and root.get_loop() is asyncio.get_running_loop() and root not in self._parked_tasks():

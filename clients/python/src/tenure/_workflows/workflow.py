@@ -11,11 +11,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
+from .._attempt.effects import key_of_effect
+from .._attempt.state import state_of
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
 from .._forms.fields import decoded, value_of
 from .._submission.describe import resolve
-from ..attempts import Attempt, key_of_effect
+from ..attempts import Attempt
 from ..errors import Mistake, Stopped
 from ..steps._coroutines import in_thread
 from ..steps._mistakes import name_task, pause_for
@@ -41,8 +43,8 @@ class Workflow:
     def __init__(
         self, attempt: Attempt, store: Store, retry_on: tuple[type[BaseException], ...] | None, *, has_steps: bool
     ) -> None:
-        attempt._has_steps = has_steps
-        self._attempt = attempt
+        self._attempt, self._state = attempt, state_of(attempt)
+        self._state.steps.are_stored = has_steps
         self._store = store
         self._retry_on = retry_on
         self._records = Records(attempt, store)
@@ -80,8 +82,8 @@ class Workflow:
 
     async def _announce(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Hand the task over if the worker drains. Otherwise record an undo task, or a step that follows a setback."""
-        attempt = self._attempt
-        if self._last_saved and attempt._may_repeat and (self._records.is_draining or attempt._must_hand_over()):
+        state = self._state
+        if self._last_saved and state.assignment.may_repeat and (self._records.is_draining or state.host.is_draining()):
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes at once.
         if undo is not None:
             record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
@@ -92,7 +94,7 @@ class Workflow:
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
         self.operations.refuse_after_stop()
-        while not self._attempt._has_lease():
+        while not self._state.host.has_lease():
             await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
             self.operations.refuse_after_stop()
         run = CodeRun(self._attempt, operation.name, code, tries.timeout if tries else None)
@@ -132,9 +134,7 @@ class Workflow:
     def _drop_effects(self, written: Collection[str]) -> None:
         """Drop the earlier writes outside of steps to the keys with these hashes. They would be applied last."""
         if written:
-            with self._attempt._counting.get():
-                effects = self._attempt.effects
-                effects[:] = [it for it in effects if not (key := key_of_effect(it)) or key_hash(key) not in written]
+            self._state.effects.drop(lambda key: key_hash(key) in written)
 
     # ---- waits ----
 
@@ -222,7 +222,7 @@ class Workflow:
         async with Operation(self.operations, "", False, is_new=False) as operation:
             if others := {*self.operations.active, *self.operations.parked} - {operation}:
                 raise Mistake(f"the task restarts during the step `{min(it.name for it in others)}`; await that first")
-            new, _ = resolve(Call(self._attempt._function or self._attempt.kind, args, kwargs), ())
+            new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), ())
             headers = {**self._attempt.headers, **new.get("headers", {})}
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
@@ -244,9 +244,9 @@ class Workflow:
 
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
-        if self._attempt._ending is None:
+        if self._state.ending.error is None:
             name_task(self._attempt, error)
-            self._attempt._end_with(pause_for(self._attempt, error, is_of_step=True) or error)
+            self._state.ending.note(pause_for(self._attempt, error, is_of_step=True) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
             self.operations.refuse_after_ending()
 

@@ -20,6 +20,7 @@ from django.core.signals import setting_changed
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
 from .._forms.arguments import encode
@@ -142,7 +143,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         result = await sync_to_async(_start)(task, _accept(task, args, kwargs))
         try:
             with Settling(current()):
-                value = _plain(task, await current()._run_async(_call(result)))
+                value = _plain(task, await state_of(current()).steps.run_async(_call(result)))
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -162,7 +163,7 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
 def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Envelope:
     """Return the envelope for an input. The task pauses if it was enqueued by code with other parameters."""
     attempt, envelope = current(), envelope_in(args)
-    attempt._qualifies_errors = True
+    state_of(attempt).qualifies_errors = True
     if envelope is None:
         return envelope_of(task, attempt.task, args, kwargs)
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
@@ -196,7 +197,7 @@ def _plain(task: Any, value: Any) -> Any:
     try:
         return interface_of(task).plain(value)
     except (TypeError, ValueError) as error:
-        if current()._has_steps:
+        if state_of(current()).steps.are_stored:
             raise Mistake(f"a value of `{task.module_path}` cannot be sent: {error}") from error
         raise
 
@@ -207,7 +208,7 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     size = len(output_of(current(), output))
     if envelope and size > KEPT_ENVELOPE_MAX:
         value_size = len(dumps(value).encode())
-        current()._gives_way = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
+        state_of(current()).gives_way = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
     return output
 
 

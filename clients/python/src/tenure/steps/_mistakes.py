@@ -10,6 +10,7 @@ import traceback
 from contextvars import Context
 from typing import TYPE_CHECKING
 
+from .._attempt.state import state_of
 from .._base.tokens import masked
 from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
@@ -27,7 +28,7 @@ def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Su
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
     is_mistake = isinstance(error, Mistake) if is_of_step else any(_is_slip(attempt, it) for it in members_of(error))
-    if not (is_mistake and attempt._pauses_at_mistakes) and not _is_chosen(attempt, error):
+    if not (is_mistake and state_of(attempt).pauses_at_mistakes) and not _is_chosen(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
@@ -84,7 +85,8 @@ def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
 
 
 def _is_chosen(attempt: Attempt, error: Exception) -> bool:
-    chosen, errors = attempt._function.pause_on if attempt._function else (), [error, *members_of(error)]
+    function = state_of(attempt).assignment.function
+    chosen, errors = function.pause_on if function else (), [error, *members_of(error)]
     has_meaning = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)
     return not has_meaning and any(isinstance(one, chosen) for one in errors)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from .._attempt.state import state_of
 from ..errors import Fatal, TaskFailed
 
 if TYPE_CHECKING:
@@ -70,8 +71,9 @@ def pause_for_input(attempt: Attempt, error: Exception, *, is_from_code: bool = 
 
     If code has written the input, a worker with that code may follow. So any task that may repeat pauses then.
     """
-    if attempt._is_in_workflow or (is_from_code and attempt._may_repeat):
+    state = state_of(attempt)
+    if state.assignment.is_in_workflow or (is_from_code and state.assignment.may_repeat):
         remedy = f"deploy code that takes it, or run `tenure task resume {attempt.task}` with `--input` or `--result`"
         pause = Suspended("", f"{error}; {remedy}")
-        attempt._end_with(pause)
+        state.ending.note(pause)
         raise pause from error

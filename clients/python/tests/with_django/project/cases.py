@@ -18,6 +18,7 @@ from shop import tasks, urls
 
 import tenure.django.testing
 import tenure.testing
+from tenure._attempt.state import state_of
 from tenure._submission.describe import describe
 from tenure._submission.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
 from tenure.django import _connections, _results, apps, submit_on_commit
@@ -311,7 +312,7 @@ class WithCluster(TransactionTestCase):
 
         def note(attempt):
             yield
-            seen.append((attempt.args, attempt.kwargs, attempt.result, attempt._gives_way))
+            seen.append((attempt.args, attempt.kwargs, attempt.result, state_of(attempt).gives_way))
 
         self.addCleanup(ATTEMPT_HOOKS.pop, tenure.around_attempt(note))
         for times in (0, 2):

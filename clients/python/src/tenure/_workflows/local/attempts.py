@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ..._attempt.host import Host
+from ..._attempt.state import Assignment, state_of
 from ..._calls.results import effects_of, output_of
 from ..._calls.retries import message_of
 from ..._forms.fields import value_of
+from ..._forms.values import dumps
 from ...attempts import Attempt, Settling, begun_attempts
 from ...errors import Fatal, Mistake
 from ...steps.errors import Suspended
@@ -20,7 +24,7 @@ from .task import LocalTask, Stuck
 
 
 @dataclass
-class ResumingTask(LocalTask):
+class ResumingTask(LocalTask, Host):
     """Starts its function again after each wait, restart and passing error."""
 
     #: The number of attempts after which it counts as endless.
@@ -34,6 +38,20 @@ class ResumingTask(LocalTask):
         self._restarts = 0
         self._previous: dict[str, Any] | None = None
         self._checkpoint: bytes | None = None
+
+    def save(self, state: Any) -> None:
+        self._checkpoint = dumps(state).encode()
+
+    def has_retry(self, attempt: Attempt) -> bool:
+        """Return true if a retry is left. A task without steps runs once."""
+        is_plain = state_of(attempt).steps.workflow is None and not state_of(attempt).assignment.is_in_workflow
+        return not is_plain and self._store.failures < self.new.get("retries", RETRIES)
+
+    def open_steps(self, attempt: Attempt) -> StoppingWorkflow:
+        return StoppingWorkflow(attempt, self._store, self._retry_on, has_steps=state_of(attempt).steps.are_stored)
+
+    def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
+        return waiting_tasks(attempt)
 
     def _result(self) -> Any:
         for number in range(1, self.attempts + 1):
@@ -55,22 +73,13 @@ class ResumingTask(LocalTask):
         raise Stuck(f"`{self.new['kind']}` has not ended after {self.attempts} attempts; {remedy}")
 
     def _next_attempt(self, number: int) -> Attempt:
-        attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint, save=self._save)
+        attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint)
         has_steps = bool(self._store.round.steps or self._restarts)
-        attempt._has_steps, attempt._is_in_workflow = has_steps, has_steps or self.is_of_step
-        attempt.restarts, attempt._tasks = self._restarts, lambda: waiting_tasks(attempt)
-        attempt._steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
-        attempt._open_steps = lambda it: StoppingWorkflow(it, self._store, self._retry_on, has_steps=has_steps)
-        attempt._has_retry = self._has_retry
+        steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
+        assignment = Assignment(self._function, self._input(), has_steps or self.is_of_step, steps_key)
+        state_of(attempt).assign(self, assignment, has_steps=has_steps)
+        attempt.restarts = self._restarts
         return attempt
-
-    def _has_retry(self, attempt: Attempt) -> bool:
-        """Return true if a retry is left. A task without steps runs once."""
-        is_plain = attempt._steps is None and not attempt._is_in_workflow
-        return not is_plain and self._store.failures < self.new.get("retries", RETRIES)
-
-    def _save(self, data: bytes) -> None:
-        self._checkpoint = data
 
     def _note_failure(self, attempt: Attempt, number: int, error: Exception) -> bool:
         """Count a failed attempt, and return true if another one follows."""

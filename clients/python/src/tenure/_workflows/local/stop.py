@@ -26,7 +26,7 @@ class StoppingWorkflow(Workflow):
     _refusals = 0
 
     def _end(self, error: BaseException) -> None:
-        if (stop_at := self._attempt._stop_at) is not None:
+        if (stop_at := self._state.ending.stop_at) is not None:
             self._refusals += 1
             if self._refusals > REFUSALS_MAX or stop_at <= now():
                 self._break_loop()

@@ -14,8 +14,10 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from ..._attempt.context import CURRENT
+from ..._attempt.host import NO_HOST
+from ..._attempt.state import Assignment, state_of
 from ..._calls.retries import message_of
-from ..._forms.names import names_in
+from ..._forms.names import Names, names_in
 from ..._forms.values import dumps
 from ...attempts import Attempt, Settling
 from ...batch.hooks import Failure
@@ -82,8 +84,10 @@ class LocalTask:
 
     def _result(self) -> Any:
         attempt = self._attempt(1)
+        state_of(attempt).assign(NO_HOST, Assignment(self._function, self._input()))
         store = EagerStore(_run_child, attempt.effects)
-        attempt._steps, self._undos = Workflow(attempt, store, self._retry_on, has_steps=False), store.undos
+        state_of(attempt).steps.workflow = Workflow(attempt, store, self._retry_on, has_steps=False)
+        self._undos = store.undos
         try:
             with Settling(attempt):
                 return self._enter(attempt)
@@ -91,7 +95,7 @@ class LocalTask:
             raise _stuck_at(ending) from ending.__cause__
 
     def _attempt(self, number: int, **fields: Any) -> Attempt:
-        attempt = Attempt(
+        return Attempt(
             task="t0",
             attempt=f"t0#{number}",
             fence=0,
@@ -101,22 +105,24 @@ class LocalTask:
             resources=self.new.get("resources"),
             **fields,
         )
-        attempt._function = self._function
-        attempt._input = self.new["payload_text"].encode(), names_in(self.new.get("headers", {}), attempt.kind)
-        return attempt
+
+    def _input(self) -> tuple[bytes, Names]:
+        return self.new["payload_text"].encode(), names_in(self.new.get("headers", {}), self.new["kind"])
 
     def _enter(self, attempt: Attempt) -> Any:
         """Call the function from its top."""
         context = copy_context()
         context.run(CURRENT.set, attempt)
         result = context.run(self._bound(attempt))
-        return context.run(self.finish, attempt._run_async(result)) if inspect.isawaitable(result) else result
+        if inspect.isawaitable(result):
+            return context.run(self.finish, state_of(attempt).steps.run_async(result))
+        return result
 
     def _bound(self, attempt: Attempt) -> Callable[[], Any]:
         if self._function is None:
             assert self._fake is not None
             return partial(self._fake, *self.call.args, **self.call.kwargs)
-        args, kwargs = attempt._arguments()
+        args, kwargs = state_of(attempt).arguments()
         return partial(self._fake or self._function.function, *args, **kwargs)
 
     def _run_after_failure(self, call: Call[Any], new: Mapping[str, Any], *, is_undo: bool) -> None:

@@ -1,0 +1,55 @@
+"""The changes that are written together with a result, or with the value of a step."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .._fork import PerProcess, process
+from .steps import Steps
+
+
+class Effects:
+    """The effects of one attempt. Of several writes to a key, the last one counts."""
+
+    __slots__ = ("_collector", "_keys", "_lock", "_steps", "of_result")
+
+    def __init__(self, lock: PerProcess[threading.Lock], steps: Steps) -> None:
+        self._lock = lock
+        self._steps = steps
+        self.of_result: list[dict[str, Any]] = []
+        #: The keys that effects have named.
+        self._keys: set[str] = set()
+        #: The process that may add effects. There is none once the result is made.
+        self._collector: tuple[int, int] | None = process()
+
+    def add(self, effect: dict[str, Any], *, must_arrive: bool) -> bool:
+        """Add an effect to the present step, or else to the result. Return false if it must arrive, and cannot."""
+        with self._lock.get():
+            if must_arrive and self._collector != process():
+                return False
+            effects = step.effects if (step := self._steps.present()) else self.of_result
+            if key := key_of_effect(effect):
+                if key in self._keys:
+                    effects[:] = [other for other in effects if key_of_effect(other) != key]
+                self._keys.add(key)
+            effects.append(effect)
+            return True
+
+    def drop(self, is_outdated: Callable[[str], bool]) -> None:
+        """Remove the writes to outdated keys from the result."""
+        with self._lock.get():
+            self.of_result[:] = [it for it in self.of_result if not ((key := key_of_effect(it)) and is_outdated(key))]
+
+    def seal(self) -> list[dict[str, Any]]:
+        """Return the effects of the result, and refuse further ones."""
+        with self._lock.get():
+            self._collector = None
+        return self.of_result
+
+
+def key_of_effect(effect: Mapping[str, Any]) -> str | None:
+    """Return the key that an effect sets or removes."""
+    key = effect.get("put", effect.get("delete"))
+    return key if isinstance(key, str) else None

@@ -1,0 +1,74 @@
+"""The services that an attempt gets from the code that runs it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from .._forms.values import dumps
+
+if TYPE_CHECKING:
+    from .._workflows.workflow import Workflow
+    from ..attempts import Attempt
+
+
+class Host:
+    """A worker, or a test without a cluster. The defaults are those for a function that was called directly."""
+
+    def save(self, state: Any) -> None:
+        """Store a checkpoint."""
+
+    def undo(self, kind: Any, args: Sequence[Any], options: Mapping[str, Any]) -> None:
+        """Record an undo task."""
+
+    def write(self, offset: int, line: bytes) -> None:
+        """Add a line to the log of the task."""
+
+    def lend(self, is_waiting: bool) -> None:
+        """Lend the slot of the attempt, or take it back."""
+
+    def has_lease(self) -> bool:
+        """Return true if the attempt may begin the code of a step."""
+        return True
+
+    def is_draining(self) -> bool:
+        """Return true if the task should go on at another worker."""
+        return False
+
+    def has_retry(self, attempt: Attempt) -> bool:
+        """Return true if another attempt can follow a failure."""
+        return False
+
+    def open_steps(self, attempt: Attempt) -> Workflow | None:
+        """Return the steps of the task. This is called at their first use, so that other tasks pay nothing."""
+        return None
+
+    def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
+        """Return the asyncio tasks that the function has started."""
+        return ()
+
+
+@dataclass
+class Callbacks(Host):
+    """The functions that an application has given to the constructor of an attempt."""
+
+    on_save: Callable[[bytes], None] | None
+    on_undo: Callable[..., None] | None
+    on_write: Callable[[int, bytes], None] | None
+
+    def save(self, state: Any) -> None:
+        if self.on_save is not None:
+            self.on_save(dumps(state).encode())
+
+    def undo(self, kind: Any, args: Sequence[Any], options: Mapping[str, Any]) -> None:
+        if self.on_undo is not None:
+            self.on_undo(kind, args, **options)
+
+    def write(self, offset: int, line: bytes) -> None:
+        if self.on_write is not None:
+            self.on_write(offset, line)
+
+
+NO_HOST = Host()

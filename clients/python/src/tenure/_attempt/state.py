@@ -1,0 +1,96 @@
+"""The parts of an attempt that applications do not see."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from .._fork import PerProcess
+from .._forms.names import Names
+from ..errors import Fatal
+from .effects import Effects
+from .ending import Ending
+from .host import Host
+from .steps import Steps
+from .waits import Waits
+
+if TYPE_CHECKING:
+    from ..attempts import Attempt
+    from ..tasks import TaskFunction
+
+
+class Assignment(NamedTuple):
+    """The facts with which a host begins an attempt."""
+
+    function: TaskFunction[Any, Any] | None = None
+    #: The input, with the names of its arguments.
+    input: tuple[bytes, Names] = (b"", {})
+    #: True if the task has steps already, or is the child or the undo task of a step.
+    is_in_workflow: bool = False
+    #: The beginning of the keys of its steps, unless that is the once key.
+    steps_key: str | None = None
+    #: True if the task can go on at another worker.
+    may_repeat: bool = False
+
+
+class State:
+    """The parts of one attempt. They share a lock."""
+
+    def __init__(self, host: Host) -> None:
+        lock = PerProcess(threading.Lock)
+        self.host = host
+        self.assignment = _UNASSIGNED
+        self.steps = Steps(lock)
+        self.effects = Effects(lock, self.steps)
+        self.waits = Waits(lock)
+        self.ending = Ending(lock)
+        self.result: Any = None
+        #: True once the worker has reported the outcome.
+        self.has_ended = False
+        #: The ids of the threads that the attempt has started and that have called :func:`tenure.current`.
+        self.users: set[int] = set()
+        #: True if the message of a failure has the import path of the error's class, which Django's results need.
+        self.qualifies_errors = False
+        #: True if the record of the done task may go early when the cluster is short of room.
+        self.gives_way = False
+        self._arguments: tuple[list[Any], dict[str, Any]] | None = None
+
+    def assign(self, host: Host, assignment: Assignment, *, has_steps: bool = False) -> None:
+        """Give a new attempt to the host that runs it."""
+        self.host, self.assignment, self.steps.are_stored = host, assignment, has_steps
+
+    @property
+    def pauses_at_mistakes(self) -> bool:
+        """True if a failure could undo steps."""
+        return self.steps.are_stored or self.assignment.is_in_workflow
+
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """Return the arguments, or raise :class:`Fatal`. They are decoded late, since a hook may prepare that."""
+        if self._arguments is None:
+            function = self.assignment.function
+            self._arguments = function._arguments(*self.assignment.input) if function else ([], {})
+        return self._arguments
+
+    def shown_call(self) -> tuple[Sequence[Any], Mapping[str, Any]]:
+        """Return the arguments for hooks, without the envelope of a framework."""
+        function = self.assignment.function
+        unwrap = function._shown_call if function else None
+        try:
+            return unwrap(*self.arguments()) if unwrap else self.arguments()
+        except Fatal:
+            return (), {}
+
+    def shown_result(self) -> Any:
+        """Return the result in the same way."""
+        function = self.assignment.function
+        unwrap = function._shown_result if function else None
+        return unwrap(self.result) if unwrap and self.result is not None else self.result
+
+
+def state_of(attempt: Attempt) -> State:
+    """Return the parts of an attempt."""
+    return attempt._state
+
+
+_UNASSIGNED = Assignment()

@@ -1,0 +1,110 @@
+"""The steps of an attempt whose code runs, and the way to their engine."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+
+from .._fork import PerProcess
+from ..errors import Mistake
+from .host import Host
+
+if TYPE_CHECKING:
+    from .._workflows.workflow import Workflow
+    from ..attempts import Attempt
+
+T = TypeVar("T")
+
+
+@dataclass(eq=False)
+class RunningStep:
+    """A step whose code runs."""
+
+    name: str
+    #: The thread that has begun it.
+    thread: int = field(default_factory=threading.get_ident)
+    effects: list[dict[str, Any]] = field(default_factory=list)
+    #: A rule that its code has broken. The step then stores nothing.
+    mistake: Mistake | None = None
+
+
+RunningStep.__module__ = "tenure.attempts"
+
+
+class Steps:
+    """The steps of one attempt."""
+
+    __slots__ = ("_lock", "are_stored", "root", "running", "workflow")
+
+    #: Makes the engine for one operation, if the host has none.
+    single: ClassVar[Callable[[Attempt], Workflow]]
+
+    def __init__(self, lock: PerProcess[threading.Lock]) -> None:
+        self._lock = lock
+        #: True if the task has a stored step.
+        self.are_stored = False
+        #: The engine, from its first use on.
+        self.workflow: Workflow | None = None
+        #: The steps whose code runs, once for each block of :meth:`within`.
+        self.running: list[RunningStep] = []
+        #: The asyncio task of an ``async`` function.
+        self.root: asyncio.Task[Any] | None = None
+
+    @property
+    def are_active(self) -> bool:
+        """True while the code of a step runs, or is being stored."""
+        return bool(self.running or (self.workflow and self.workflow.operations.active))
+
+    def open(self, attempt: Attempt, host: Host) -> Workflow | None:
+        """Return the engine, if the host has one."""
+        if self.workflow is None:
+            with self._lock.get():
+                self.workflow = self.workflow or host.open_steps(attempt)
+        return self.workflow
+
+    @contextmanager
+    def within(self, step: RunningStep) -> Iterator[None]:
+        """Let the code in the block belong to this step."""
+        outer = STEP.set(step)
+        self.running.append(step)
+        try:
+            yield
+        finally:
+            with self._lock.get():
+                self.running.remove(step)
+            STEP.reset(outer)
+
+    def present(self) -> RunningStep | None:
+        """Return the step of the calling code. A thread without a context belongs to the only one that runs."""
+        try:
+            return step if (step := STEP.get()) in self.running else None
+        except LookupError:
+            steps = {step for step in self.running.copy() if step.thread != threading.get_ident()}
+        if len(steps) > 1:
+            mistake = Mistake(
+                "several steps run, and this thread belongs to none; "
+                "start it with `asyncio.to_thread` or `contextvars.copy_context().run`"
+            )
+            for step in steps:
+                step.mistake = mistake
+            raise mistake
+        return next(iter(steps), None)
+
+    async def run_async(self, function: Awaitable[T]) -> T:
+        """Await the call of an ``async`` function, and then the steps that still run beside it."""
+        self.root, has_failed = asyncio.current_task(), True
+        try:
+            result, has_failed = await function, False
+            return result
+        finally:
+            if self.workflow is not None:
+                await self.workflow.operations.close(has_failed=has_failed)
+
+
+#: The step in whose code the context was made, or ``None`` in the rest of the function.
+STEP: ContextVar[RunningStep | None] = ContextVar("tenure_step")
