@@ -207,7 +207,7 @@ fn retries_permits_and_followers_wait_while_heartbeats_list_an_attempt_as_stoppi
         send("release", json!({ "fence": fence, "message": "it has stopped" }));
     }
     fetch(3);
-    cluster.until("each has its turn", || matches!(grants(), [2.., 1.., 1..]));
+    cluster.until("each has its turn", || matches!(grants(), [(2..), (1..), (1..)]));
 }
 
 #[test]
