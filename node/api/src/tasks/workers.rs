@@ -564,7 +564,9 @@ pub struct SuspendAttempt {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_resume: bool,
     /// The last progress of the attempt, which the task shows while it waits.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    // The schema stands here, because the named one describes answers, which always have a text.
+    #[cfg_attr(test, schemars(schema_with = "TaskProgress::json_schema"))]
     pub progress: Option<TaskProgress>,
     /// The next round, if the task begins anew.
     #[serde(skip_serializing_if = "Option::is_none")]
