@@ -290,9 +290,10 @@ class Registration:
         except Exception as error:
             why = f"gets no more heartbeats because of {error!r}"
         finally:
+            tasks = "; its tasks run again" if self._held else ""
             # However this thread ends, nothing may run without it.
             if self._lose():
-                self._notes.event(f"the lease has ended: the node at {self.link.node} {why}; its tasks run again")
+                self._notes.event(f"the lease has ended: the node at {self.link.node} {why}{tasks}")
 
     def _beat(self) -> None:
         """Send heartbeats, stop the attempts that must stop, and move if the node fails."""
