@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::team_tests::{read, state_after, team};
 use super::*;
 use crate::state::{
-    Answer, JobQuery, JobRetry, JobTask, JobView, MemberFilter, MemberRange, MemberView, NewChildren, NewJob, Remedy,
-    SourceLine, StepAction, StepKind, StepPage, StepQuery, StepRecord, Timing, replay_key,
+    Answer, JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter, MemberRange, MemberView,
+    NewChildren, NewJob, Query, Remedy, ScheduleRange, SourceLine, StepAction, StepKind, StepPage, StepQuery,
+    StepRecord, TaskDefinition, TaskPart, TaskSpec, Timing, replay_key,
 };
 use crate::types::{Fence, UnixTime};
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::*;
 use crate::state::Schedule;
 use crate::state::{
-    About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, Overlap, State,
-    TaskFilter, TaskPlan, TaskRange, Timing, WorkerView,
+    About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, OpenSession, Overlap,
+    Put, Query, RightOperation, State, TaskDefinition, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, Timing,
+    WorkerView,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};

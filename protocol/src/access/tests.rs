@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::*;
+use crate::client::{RequestBody, Work};
 use crate::forms::samples;
 use crate::state::{
-    About, AccessList, Claim, Delete, Expect, List, Mode, Put, ReadPath, RightId, RightKind, TaskFilter, TaskPlan,
-    TaskRange, TreeBatch,
+    About, AccessList, Claim, Condition, CounterOperation, Delete, Expect, KeyOperation, Life, List, Mode, OpenSession,
+    Put, Query, ReadPath, RightId, RightKind, RightOperation, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec,
+    Transaction, TreeBatch, TreeOperation, TreeStep,
 };
 use crate::types::{ClaimId, Revision, UnixTime};
 

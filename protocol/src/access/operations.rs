@@ -1,0 +1,259 @@
+//! The role and the names that each operation needs.
+
+use super::{ClientRole, EXEC, Forbidden, Judge, Scope, judge_effects};
+use crate::state::compat::{attached_to, schedule_of};
+use crate::state::{
+    ActorAction, ActorOperation, Add, ClientEnd, Condition, CounterOperation, HostReport, JobAction, JobRef,
+    JobSetting, KeyOperation, Life, Operation, Options, PackedHook, PauseOperation, Put, RightOperation, RosterChange,
+    ScheduleDefinition, ScheduleOperation, Submission, TaskDefinition, TaskLimits, TaskSpec, TokenOperation,
+    Transaction, TreeOperation, TreeStep, TurnEffect,
+};
+
+impl Judge<'_> {
+    pub(super) fn operation(&mut self, operation: &Operation) -> Result<(), Forbidden> {
+        use ClientRole::{Admin, Observer, Operator, Submitter};
+        match operation {
+            Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
+                let Submission { tasks, plans, options } = operation.submission().unwrap_or(Submission::NONE);
+                self.need(Submitter, Scope::Common)?;
+                options.values().try_for_each(|options| self.task_options(&options.unpack()))?;
+                tasks.iter().try_for_each(|task| self.task_spec(task))?;
+                plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
+                // The end of a task shows if it was successful.
+                plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
+            }
+            Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
+            // The state gives no other input to a command, which only an operator may choose.
+            Operation::Remedy { task, .. } => self.task(Submitter, *task),
+            Operation::AddUndo { task, by, .. } => self.task(Submitter, *task).and_then(|()| self.stored_task(by)),
+            Operation::Undo { task, by, .. } => {
+                self.task(Submitter, *task)?;
+                self.task_spec(by)
+            }
+            Operation::Step { task, action, .. } => {
+                self.task(Submitter, *task)?;
+                action.tasks().into_iter().try_for_each(|task| self.stored_task(task))?;
+                judge_effects(self.access, action.effects())
+            }
+            Operation::Put(put) => self.put(put),
+            Operation::Delete(delete) => self.need(Submitter, Scope::Key(&delete.key)),
+            Operation::Transact(transaction) => self.transaction(transaction),
+            Operation::Tree(operation) => self.tree(operation),
+            Operation::Close => self.need(Submitter, Scope::Common),
+            Operation::OpenSession(opening) => self.need(Submitter, Scope::Name(&opening.about.label)),
+            Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
+            // Only nodes know that a process is dead, or that time has passed.
+            Operation::EndSession { cause: ClientEnd::Expired | ClientEnd::Proven | ClientEnd::Evidence, .. } => {
+                self.need(Admin, Scope::Everything)
+            }
+            Operation::Right(
+                operation @ (RightOperation::Claim(_)
+                | RightOperation::Release { .. }
+                | RightOperation::SetValue { .. }
+                | RightOperation::Settle { .. }
+                | RightOperation::Push { .. }
+                | RightOperation::Forget(_)),
+            ) => {
+                self.need(Submitter, Scope::Name(&operation.right().name))?;
+                // The other operations need a claim that the session has already.
+                if let RightOperation::Claim(claim) = operation { self.session(claim.session) } else { Ok(()) }
+            }
+            Operation::Shards(operation) => {
+                self.need(Submitter, Scope::Name(&operation.set.name))?;
+                self.session(operation.session)
+            }
+            // The state checks that the tasks have no other kinds, and no names outside the prefix.
+            Operation::Replay(replay) => {
+                self.kinds(replay.kinds.iter()).and(self.need(Submitter, Scope::Name(&replay.prefix)))
+            }
+            Operation::Job(job, action) => self.job(job, action),
+            Operation::Actors(operation) => self.actors(operation),
+            Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
+                self.need(Submitter, Scope::Name(counter))
+            }
+            Operation::Roster(RosterChange::Promote(_) | RosterChange::Demote(_) | RosterChange::Remove(_)) => {
+                self.need(Operator, Scope::Everything)
+            }
+            Operation::Purge(purge) | Operation::RemoveEnded(purge) => {
+                self.need(Operator, purge.filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+            }
+            Operation::SetQuota(_)
+            | Operation::Pause(PauseOperation::DrainWorker(_) | PauseOperation::ResumeWorker(_)) => {
+                self.need(Operator, Scope::Everything)
+            }
+            Operation::Pause(
+                PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
+            ) => self.need(Operator, Scope::Name(kind)),
+            Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
+            Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
+            Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
+            Operation::ForgetTasks(tasks) | Operation::Erase(tasks) => self.tasks(Operator, tasks),
+            // Only nodes know the date.
+            Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
+            Operation::Schedule(operation) => {
+                self.need(Operator, Scope::Name(operation.name()))?;
+                match operation {
+                    ScheduleOperation::Set { schedule, .. } => {
+                        self.stored_task(&ScheduleDefinition::verbatim(schedule).task)
+                    }
+                    ScheduleOperation::Define { schedule, .. } => self.schedule(schedule),
+                    ScheduleOperation::Remove(_)
+                    | ScheduleOperation::Pause(_)
+                    | ScheduleOperation::Resume { .. }
+                    | ScheduleOperation::Run(_)
+                    | ScheduleOperation::Tick { .. } => Ok(()),
+                }
+            }
+            Operation::Limit(operation) => self.need(Operator, Scope::Name(operation.name())),
+            // Only nodes with the secret of the cluster admit workers, or report the date.
+            Operation::CreateJoinToken(_)
+            | Operation::SetDate(_)
+            | Operation::Join(_)
+            | Operation::Token(TokenOperation::Create(_) | TokenOperation::Revoke(_)) => {
+                self.need(Admin, Scope::Everything)
+            }
+        }
+    }
+
+    fn actors(&mut self, ActorOperation { kind, action }: &ActorOperation) -> Result<(), Forbidden> {
+        match action {
+            ActorAction::Send { .. } | ActorAction::SendEach { .. } | ActorAction::NoteStart { .. } => {
+                self.need(ClientRole::Submitter, Scope::Name(&kind.name))
+            }
+            ActorAction::Report { session, reports } => {
+                self.need(ClientRole::Submitter, Scope::Name(&kind.name))?;
+                self.session(*session)?;
+                reports.iter().flat_map(HostReport::effects).try_for_each(|effect| match effect {
+                    TurnEffect::Send(to, _) => self.need(ClientRole::Submitter, Scope::Name(&to.kind.name)),
+                    TurnEffect::Submit(task) => self.task_spec(task),
+                    TurnEffect::SetTimer { .. }
+                    | TurnEffect::CancelTimer(_)
+                    | TurnEffect::CancelTimers
+                    | TurnEffect::Await(_) => Ok(()),
+                })
+            }
+            ActorAction::Remove(_) | ActorAction::RetryDead(_) | ActorAction::RemoveDead(_) => {
+                self.need(ClientRole::Operator, Scope::Name(&kind.name))
+            }
+        }
+    }
+
+    fn job(&mut self, job: &JobRef, action: &JobAction) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Name(&job.name))?;
+        match action {
+            JobAction::Open(new) => self.job_settings(&new.settings),
+            JobAction::Configure(settings) => self.job_settings(settings),
+            JobAction::Add { tasks, .. } => tasks.iter().try_for_each(|task| self.stored_task(&task.definition)),
+            // Another client may have added the members. The state checks that they have no other kinds.
+            JobAction::Retry(retry) => self.kinds(retry.kinds.iter()),
+            JobAction::Close { .. } | JobAction::Cancel | JobAction::Remove | JobAction::Deliver(_) => Ok(()),
+        }
+    }
+
+    fn job_settings(&mut self, settings: &[JobSetting]) -> Result<(), Forbidden> {
+        settings.iter().filter_map(JobSetting::hook).try_for_each(|hook| self.stored_task(&hook.task))
+    }
+
+    fn kinds<'k>(&mut self, mut kinds: impl Iterator<Item = &'k String>) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        kinds.try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
+    }
+
+    fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
+        let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
+        self.need(role, Scope::Name(&task.kind))?;
+        // A command reaches all names through its node. A prefix such as `e` must not allow that by chance.
+        if task.kind == EXEC && self.access.prefix != EXEC {
+            self.need(role, Scope::Everything)?;
+        }
+        let Some(key) = &task.once_key else { return Ok(()) };
+        match attached_to(key) {
+            Some(session) => self.session(session),
+            // The date of a schedule would submit nothing if its key were taken.
+            None if schedule_of(key).is_some_and(|name| !self.access.covers(name)) => {
+                self.need(role, Scope::Name(key)).and(self.need(role, Scope::Everything))
+            }
+            None => self.need(role, Scope::Name(key)),
+        }
+    }
+
+    pub(super) fn schedule(&mut self, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
+        self.stored_task(&schedule.task)?;
+        schedule.on_failure.iter().try_for_each(|hook| self.stored_task(&hook.task))
+    }
+
+    /// Judges the task of a schedule, a hook or an undo record, which waits for no other task.
+    fn stored_task(&mut self, task: &TaskDefinition) -> Result<(), Forbidden> {
+        self.task_spec(&task.spec)?;
+        self.task_limits(&task.plan.limits)?;
+        self.task_options(&task.options)
+    }
+
+    fn task_options(&mut self, options: &Options) -> Result<(), Forbidden> {
+        // The failure of a run starts the hook of its schedule, which may be any task.
+        if options.schedule.is_some() {
+            self.need(ClientRole::Operator, Scope::Everything)?;
+        }
+        // A notice can name any task.
+        if options.hook_for.as_ref().is_some_and(|notice| notice.may_read) {
+            self.need(ClientRole::Submitter, Scope::Everything)?;
+        }
+        for name in options.hook_for.iter().flat_map(|notice| notice.names()) {
+            self.need(ClientRole::Submitter, Scope::Name(name))?;
+        }
+        if let Some(mut hook) = options.on_failure.as_ref().and_then(PackedHook::unpack) {
+            // The state refuses a further level.
+            hook.task.options.on_failure = None;
+            self.stored_task(&hook.task)?;
+        }
+        options.attached_to.map_or(Ok(()), |session| self.session(session))
+    }
+
+    fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {
+        names.iter().chain(one_per).try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))
+    }
+
+    fn put(&mut self, put: &Put) -> Result<(), Forbidden> {
+        self.need(ClientRole::Submitter, Scope::Key(&put.key))?;
+        put.owner.map_or(Ok(()), |owner| self.session(owner))
+    }
+
+    fn transaction(&mut self, transaction: &Transaction) -> Result<(), Forbidden> {
+        // A transaction takes room in the log, even if it only reads.
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        for condition in &transaction.when {
+            let scope = match condition {
+                Condition::Key { key, .. } | Condition::Value { key, .. } => Scope::Key(key),
+                Condition::Lives(_) => Scope::Common,
+                Condition::Held { right, .. } => Scope::Name(&right.name),
+            };
+            self.need(ClientRole::Observer, scope)?;
+        }
+        for step in transaction.then.iter().chain(&transaction.or_else) {
+            match step {
+                KeyOperation::Get(key) => self.need(ClientRole::Observer, Scope::Key(key))?,
+                KeyOperation::Put(put) => self.put(put)?,
+                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, Scope::Key(&delete.key))?,
+            }
+        }
+        Ok(())
+    }
+
+    fn tree(&mut self, operation: &TreeOperation) -> Result<(), Forbidden> {
+        let batch = match operation {
+            TreeOperation::Change(batch) => batch,
+            TreeOperation::Connect(_) | TreeOperation::Close(_) | TreeOperation::Import(_) => {
+                return self.need(ClientRole::Admin, Scope::Everything);
+            }
+        };
+        self.caller(&batch.caller)?;
+        self.need(ClientRole::Submitter, Scope::Common)?;
+        for step in batch.transactions.iter().flatten() {
+            self.need(ClientRole::Submitter, Scope::Key(step.key()))?;
+            if let TreeStep::Create { life: Life::Session(owner), .. } = step {
+                self.session(*owner)?;
+            }
+        }
+        Ok(())
+    }
+}

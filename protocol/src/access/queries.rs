@@ -1,0 +1,115 @@
+//! The role and the names that each query needs.
+
+use super::{ClientRole, Forbidden, Judge, Scope};
+use crate::state::compat::schedule_of;
+use crate::state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
+
+impl Judge<'_> {
+    pub(super) fn query(&mut self, query: &Query) -> Result<(), Forbidden> {
+        use ClientRole::{Admin, Observer};
+        match query {
+            Query::Task(task)
+            | Query::Await(task)
+            | Query::Plan(task)
+            | Query::LimitWait(task)
+            | Query::Unmet(task)
+            | Query::Stopping(task)
+            | Query::Runners(task)
+            | Query::Checkpoint(task) => self.task(Observer, *task),
+            Query::Steps(query) => self.task(Observer, query.task),
+            Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
+            Query::FindTasks { filter, .. } => {
+                self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+            }
+            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable) => {
+                self.tasks(Observer, tasks)
+            }
+            Query::Waits(tasks) => self.tasks(Observer, tasks),
+            // The inputs are for clients that may submit such tasks again.
+            Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
+            // The node that runs the hook asks this.
+            Query::FailedTask { .. } => self.need(ClientRole::Submitter, Scope::Everything),
+            Query::Describe { tasks, with_input } => {
+                self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
+            }
+            Query::Get(key) => self.need(Observer, Scope::Key(key)),
+            Query::Path(read) => {
+                self.caller(&read.caller)?;
+                self.need(Observer, Scope::Key(&read.key))
+            }
+            Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. })
+            | Query::Schedule(name)
+            | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            Query::Skips(names) => {
+                self.need(Observer, Scope::Common)?;
+                names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
+            }
+            Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
+                self.need(Observer, Scope::Everything)
+            }
+            Query::List(list) => self.need(Observer, Scope::Name(&list.prefix)),
+            Query::Watch(watch) => self.need(Observer, Scope::Name(&watch.prefix)),
+            Query::Events(events) => self.need(Observer, Scope::Name(&events.prefix)),
+            Query::Right { right, .. }
+            | Query::Waiters(right)
+            | Query::AwaitRight { right, .. }
+            | Query::Claim { right, .. }
+            | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
+            Query::Rights { .. } | Query::Erasures { .. } => self.need(Observer, Scope::Everything),
+            Query::Jobs(query) => self.need(Observer, Scope::Name(query.name())),
+            Query::Shards(query) => self.need(Observer, Scope::Name(query.name())),
+            // Like the inputs of tasks, the messages are for clients that may send them.
+            Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::DeadLetters { .. })) => {
+                self.need(ClientRole::Submitter, Scope::Name(query.name()))
+            }
+            Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {
+                self.need(Observer, Scope::Name(query.name()))
+            }
+            Query::Counters { prefix, .. }
+            | Query::ScheduleRuns { prefix }
+            | Query::FailedHooks { prefix }
+            | Query::Survey { prefix }
+            | Query::Stalls { prefix }
+            | Query::ResourceDemands { prefix }
+            | Query::LaterDemands { prefix }
+            | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
+            // The tasks of others are left out of the answer.
+            Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
+            Query::TaskHistory(search) => {
+                let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
+                let mut names = search.names().map(String::as_str).chain(key);
+                names.try_for_each(|name| self.need(Observer, Scope::Name(name)))
+            }
+            // A task of another client's kind is left out of the answer.
+            Query::TaskWithKey(key) | Query::NewestWithKey(key) => {
+                self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key)))
+            }
+            Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
+            Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
+            Query::Nodes
+            | Query::AwaitNodes { .. }
+            | Query::Sessions { .. }
+            | Query::AwaitEnd { .. }
+            | Query::Summary
+            | Query::Totals
+            | Query::Cancelled
+            | Query::Roster
+            | Query::Workers
+            | Query::Pauses
+            | Query::Room
+            | Query::Capacities
+            | Query::UsedResources { .. }
+            | Query::BareNodes
+            | Query::VoterNodes
+            | Query::Calendar
+            | Query::Version
+            | Query::OutsideWorkers { .. }
+            | Query::OutsideAttempts(_)
+            // The hash proves that its sender knows the token.
+            | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
+            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {
+                self.need(Admin, Scope::Everything)
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Requests, in one form for HTTP and for links.
+
+use crate::client::{RequestBody, Work};
+use crate::state::{OpenSession, Operation, Query};
+use crate::types::SessionId;
+
+/// A request, in the form in which it is judged.
+#[derive(Clone, Copy, Debug)]
+pub enum Request<'a> {
+    /// Changes the replicated state.
+    Write(&'a Operation),
+    /// Reads the replicated state.
+    Read(&'a Query),
+    /// Transfers the leadership.
+    HandOver,
+    /// Opens a session for the requests of the client.
+    Register,
+    /// Opens a session that can own keys and rights.
+    Open(&'a OpenSession),
+    /// Renews sessions.
+    Renew(&'a [SessionId]),
+    /// Concerns only the node that receives it.
+    Node(NodeRequest),
+}
+
+/// A request that concerns only the node that receives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeRequest {
+    /// Reads the status, the members or the metrics.
+    Status,
+    /// Creates the cluster without some addresses of the join list.
+    Found,
+}
+
+impl<'a> From<&'a Work> for Request<'a> {
+    fn from(work: &'a Work) -> Self {
+        match work {
+            Work::Write(operation) => Self::Write(operation),
+            Work::Read(query, _) => Self::Read(query),
+            Work::HandOver { .. } => Self::HandOver,
+            Work::Keep(opening) => Self::Open(opening),
+            Work::Renew(session) => Self::Renew(std::slice::from_ref(session)),
+            Work::RenewAll(sessions) => Self::Renew(sessions),
+        }
+    }
+}
+
+impl<'a> From<&'a RequestBody> for Request<'a> {
+    fn from(request: &'a RequestBody) -> Self {
+        match request {
+            RequestBody::Register { .. } => Self::Register,
+            RequestBody::Renew { sessions, .. } => Self::Renew(sessions),
+            RequestBody::Write { operation, .. } => Self::Write(operation),
+            RequestBody::Read { query, .. } => Self::Read(query),
+            RequestBody::HandOver { .. } => Self::HandOver,
+        }
+    }
+}
