@@ -15,6 +15,7 @@ pub mod error;
 pub mod handler;
 pub mod job_refusal;
 pub mod keys;
+pub mod mutex;
 pub mod os;
 mod refusal;
 pub mod remote;

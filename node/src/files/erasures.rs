@@ -10,9 +10,10 @@ use protocol::{ClusterTime, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::outputs::OutputStore;
+use sdk::mutex::lock;
 use tokio::time::{sleep, timeout};
 
-use super::{Files, lock};
+use super::Files;
 
 /// The part of the list that this process has read.
 #[derive(Default)]

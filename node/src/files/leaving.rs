@@ -9,13 +9,14 @@ use actors::links::cluster::{Backlog, Chore, FileKind, FileRef, Intent};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use sdk::handler::outputs::{OutputStore, Shelf};
+use sdk::mutex::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use super::ledger::SOLE_AFTER;
 use super::sending::NO_VOTER;
 use super::sweeps::Sweep;
-use super::{BATCH, Files, delegate, lock};
+use super::{BATCH, Files, delegate};
 
 /// The state of a node's departure.
 #[derive(Default)]

@@ -24,7 +24,7 @@ mod sweeps;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use actors::KnownMaster;
@@ -35,6 +35,7 @@ use protocol::task_history::{HistoryPage, HistorySearch};
 use protocol::{ClusterId, NodeId};
 use sdk::handler::outputs::OutputStore;
 use sdk::handler::task_logs::TaskLogs;
+use sdk::mutex::lock;
 use sdk::os::service_thread::ServiceThread;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -215,10 +216,6 @@ async fn at_most<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
         });
     }
     join_all(limited).await
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const STOPPED: &str = "the asked node has stopped";

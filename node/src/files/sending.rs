@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 use actors::links::cluster::{FileAnswer, FileId, FileQuestion, FileRef, Held, Intent, PUT_MAX};
 use protocol::NodeId;
 use sdk::handler::outputs::{LocalFile, Shelf};
+use sdk::mutex::lock;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::ledger::Partner;
 use super::peers::Peer;
 use super::store::{Store, StoreFault};
-use super::{COPY_MAX, Files, at_most, lock};
+use super::{COPY_MAX, Files, at_most};
 
 /// The state of the transfers to other places.
 pub(super) struct Outgoing {

@@ -23,7 +23,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -42,6 +42,7 @@ use sdk::handler::task_error::TaskError;
 use sdk::handler::task_logs::TaskLogs;
 use sdk::handler::traces::AttemptSpan;
 use sdk::handler::waits;
+use sdk::mutex::lock;
 use sdk::tasks::attached::Attachments;
 use sdk::tasks::hooks;
 use tokio::runtime::Handle;
@@ -389,11 +390,6 @@ impl Drop for Entry {
     fn drop(&mut self) {
         lock(&self.running).remove(&self.fence);
     }
-}
-
-fn lock(running: &Running) -> MutexGuard<'_, HashMap<Fence, Stop>> {
-    // No code can panic while it holds this lock. Even then, the table would be consistent.
-    running.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 impl actors::Executor for Handlers {

@@ -5,7 +5,7 @@
 //! drives the request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
@@ -14,6 +14,7 @@ use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operatio
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
+use crate::mutex::lock;
 
 /// The newest group of each kind, for the clients that have one backend and may write. So messages of two tokens share
 /// no request.
@@ -119,10 +120,6 @@ async fn write(client: Client, kind: SetId, messages: Vec<Keyed>) -> Result<Resu
     let action = ActorAction::SendEach { messages, received: client.received().take(&kind) };
     let results: Vec<_> = client.write(Operation::Actors(ActorOperation { kind, action })).await?.try_into()?;
     Ok(results.into())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The size of the largest message that joins a group, in bytes. A full group then fits into the window of a link.

@@ -1,7 +1,7 @@
 //! Task effects: changes of keys and counters that are written together with the result of an attempt.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
@@ -11,6 +11,7 @@ use protocol::wire::MAX_VALUE;
 use crate::handler::conversions::wrappable;
 use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
+use crate::mutex::lock;
 
 /// Changes of keys and counters that an attempt writes together with its result.
 ///
@@ -182,11 +183,6 @@ impl Effects {
         gathered.push(effect);
         Ok(self)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code can panic while it holds one of these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Default for Effects {

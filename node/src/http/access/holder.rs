@@ -9,7 +9,7 @@
 //! * Invalid tokens cost the cluster little: see `refusals`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -18,6 +18,7 @@ use protocol::state::bounds::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
+use sdk::mutex::lock;
 use sdk::os::service_thread::vital;
 use security::{Keyring, Token};
 use tokio_util::sync::CancellationToken;
@@ -217,10 +218,6 @@ async fn watch(holder: Weak<Holder>) {
             return;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the refusal of a request without a valid token.

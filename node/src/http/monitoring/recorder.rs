@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
+use sdk::mutex::lock;
 
 use super::exposition::Page;
 
@@ -162,10 +163,6 @@ impl Tally {
 /// Returns true if a histogram is shown with buckets, which can be added up over several nodes. Others have quantiles.
 fn has_buckets(name: &str) -> bool {
     name.ends_with("_seconds")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The buckets for durations, from a fast disk sync to a very long wait.

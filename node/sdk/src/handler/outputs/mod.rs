@@ -16,8 +16,6 @@ mod spool;
 mod store;
 mod temporary;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use actors::links::cluster::{FileId, FileRef};
 pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
 use protocol::text::{from_hex, hex};
@@ -92,11 +90,6 @@ impl OutputFile {
     pub fn holder(&self) -> Option<NodeId> {
         u64::from_str_radix(&self.node, 16).ok().map(NodeId)
     }
-}
-
-/// Locks a value of this module. None of them is inconsistent after a panic.
-fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
-    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Maximum length of a file, in bytes.

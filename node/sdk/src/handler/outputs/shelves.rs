@@ -10,8 +10,8 @@ use actors::links::cluster::{FileId, FileKind};
 use actors::store::spare::{DRAFT_PREFIX, Worth};
 use tempfile::NamedTempFile;
 
-use super::locked;
 use super::temporary::TemporaryFolder;
+use crate::mutex::lock;
 
 /// A folder with files of tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Shelves {
 
     /// Returns the folder that has the shelves.
     pub(super) fn root(&self) -> io::Result<PathBuf> {
-        let temporary = || locked(&self.temporary).as_ref().map(|folder| folder.path().to_owned());
+        let temporary = || lock(&self.temporary).as_ref().map(|folder| folder.path().to_owned());
         self.data.clone().or_else(temporary).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -93,7 +93,7 @@ impl Shelves {
     pub(super) fn create(&self, shelf: Shelf) -> io::Result<PathBuf> {
         // A data folder is not created again. If it was removed, the node stops.
         if self.data.is_none() {
-            let mut temporary = locked(&self.temporary);
+            let mut temporary = lock(&self.temporary);
             if temporary.as_ref().is_none_or(TemporaryFolder::is_removed) {
                 *temporary = Some(TemporaryFolder::new()?);
             }
@@ -122,7 +122,7 @@ impl Shelves {
     }
 
     pub(super) fn remove_temporary(&self) {
-        *locked(&self.temporary) = None;
+        *lock(&self.temporary) = None;
     }
 
     /// Returns true if the files outlast the process, so that a sync is of use.
@@ -133,9 +133,9 @@ impl Shelves {
     /// Makes the names on a shelf durable.
     pub(super) fn sync(&self, shelf: Shelf) -> io::Result<()> {
         File::open(self.folder(shelf)?)?.sync_all()?;
-        if !locked(&self.durable).contains(&shelf) {
+        if !lock(&self.durable).contains(&shelf) {
             File::open(self.root()?)?.sync_all()?;
-            locked(&self.durable).push(shelf);
+            lock(&self.durable).push(shelf);
         }
         Ok(())
     }

@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 use super::bounds::{CopyBound, LogBound};
 use super::inbox::{Inbox, invalid};
 use super::shelves::{LocalFile, Shelf, Shelves};
-use super::{FILE_MAX, Stream, locked, temporary};
+use super::{FILE_MAX, Stream, temporary};
 use crate::handler::task_logs::Part;
+use crate::mutex::lock;
 
 /// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
 #[derive(Debug)]
@@ -195,7 +196,7 @@ impl OutputStore {
             return Err(invalid(file.id, "is longer than any output"));
         }
         let shelf = if file.id.kind == FileKind::Log { Shelf::FailedLogs } else { Shelf::Copies };
-        let (asked, mut inbox) = (Instant::now(), locked(&self.inbox));
+        let (asked, mut inbox) = (Instant::now(), lock(&self.inbox));
         inbox.await_turn(asked)?;
         let draft = (offset == 0).then(|| self.shelves.draft(shelf)).transpose()?;
         self.check_room(file, offset, intent).inspect_err(|_| inbox.abort(from, file.id))?;
@@ -227,11 +228,11 @@ impl OutputStore {
     fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
         let size = spare::disk_size(&self.shelves.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
-            let mut logs = locked(&self.logs);
+            let mut logs = lock(&self.logs);
             full_unless(intent == Intent::Leave || !logs.is_too_old(age))?;
             logs.add(&self.shelves, file.bytes, FAILED_LOGS_MAX.min(size / 10));
         } else {
-            let mut copies = locked(&self.copies);
+            let mut copies = lock(&self.copies);
             full_unless(intent == Intent::Leave || copies.admits(&self.shelves, file.bytes, size / 4))?;
             copies.add(file.bytes);
         }
