@@ -54,9 +54,9 @@ impl Files {
         if node == self.peers.me {
             return Ok(self.chores.of(chore).poll(round).await);
         }
-        match self.ask(node, &FileQuestion::Tend { chore, round }).await? {
+        match self.peers.ask(node, &FileQuestion::Tend { chore, round }).await? {
             FileAnswer::Backlog(backlog) => Ok(backlog),
-            other => Err(self.refusal(node, other)),
+            other => Err(self.peers.refusal(node, other)),
         }
     }
 
@@ -66,7 +66,7 @@ impl Files {
                 let obstacle = "outputs are copied only after the upgrade of all nodes to release 0.9.0 or later";
                 Ok(Backlog { files, obstacle: (files > 0).then(|| obstacle.into()), ..Backlog::default() })
             }
-            _ => Err(format!("{} does not answer", self.name_of(node))),
+            _ => Err(format!("{} does not answer", self.peers.name_of(node))),
         }
     }
 
@@ -80,7 +80,7 @@ impl Files {
         let ends = at_most(NODES_AT_ONCE, rounds).await;
         let reasons =
             ends.into_iter().map(|end| end.map_or_else(|_| Some("it has not finished yet".into()), Result::err));
-        nodes.into_iter().zip(reasons).filter_map(|(node, reason)| Some((self.name_of(node), reason?))).collect()
+        nodes.into_iter().zip(reasons).filter_map(|(node, reason)| Some((self.peers.name_of(node), reason?))).collect()
     }
 
     /// Waits until a node has made a fresh pass, and returns its obstacle. The caller limits the time.

@@ -213,7 +213,7 @@ impl History {
     }
 
     async fn ask(&self, node: NodeId, request: HistoryRequest) -> Result<HistoryReply, String> {
-        let why = match self.peers.ask(node, &FileQuestion::History(request)).await? {
+        let why = match self.peers.ask_unnoted(node, &FileQuestion::History(request)).await? {
             FileAnswer::History(HistoryReply::Failed(why)) | FileAnswer::Refused(why) => why,
             FileAnswer::History(reply) => return Ok(reply),
             _ => "it is busy".to_owned(),

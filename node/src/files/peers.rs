@@ -1,7 +1,8 @@
 //! The other nodes, as places for files: their presence, their votes, and the exchange with them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use actors::links::cluster::{FileAnswer, FileQuestion, Output};
@@ -9,6 +10,7 @@ use api::types::short;
 use protocol::state::{Query, RosterView};
 use protocol::{Incarnation, NodeId};
 use sdk::client::{Client, ClientInternals as _};
+use sdk::mutex::lock;
 use tokio::time::timeout;
 
 use crate::compat;
@@ -21,6 +23,8 @@ pub(crate) struct Peers {
     pub(crate) directory: Arc<dyn Directory>,
     pub(crate) exchange: Option<Output>,
     known: Arc<Mutex<Option<KnownVoters>>>,
+    /// The nodes that have not answered lately, with the time of that.
+    failures: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 /// The members that gossip knows.
@@ -50,7 +54,7 @@ struct KnownVoters {
 
 impl Peers {
     pub(crate) fn new(me: NodeId, client: Client, directory: Arc<dyn Directory>, exchange: Option<Output>) -> Self {
-        Self { me, client, directory, exchange, known: Arc::default() }
+        Self { me, client, directory, exchange, known: Arc::default(), failures: Arc::default() }
     }
 
     /// Returns true if the cluster is known to have the exchange of files. From then on, this costs no request.
@@ -79,8 +83,13 @@ impl Peers {
         self.known().as_ref().map(|known| known.voters.clone())
     }
 
+    /// Asks a node, and notes a failure if it does not answer. The box keeps the futures of all callers small.
+    pub(super) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
+        Box::pin(self.ask_unnoted(node, question)).await.inspect_err(|_| self.note_failure(node))
+    }
+
     /// Asks a node, unless it is known to be down. An error begins with `node NAME`.
-    pub(crate) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
+    pub(super) async fn ask_unnoted(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
         let Some(Peer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
             return Err(format!("node {} is not in the cluster", short(node)));
         };
@@ -96,6 +105,30 @@ impl Peers {
         exchange.ask_files((node, link), question).await.map_err(|why| format!("node {name} does not answer: {why}"))
     }
 
+    /// Describes an answer that is not the expected one.
+    pub(super) fn refusal(&self, node: NodeId, answer: FileAnswer) -> String {
+        let name = self.name_of(node);
+        match answer {
+            FileAnswer::Refused(why) => format!("{name} refuses: {why}"),
+            FileAnswer::Busy => format!("{name} is busy"),
+            _ => format!("the answer of {name} does not fit the question"),
+        }
+    }
+
+    pub(super) fn name_of(&self, node: NodeId) -> String {
+        self.directory.peer(node).map_or_else(|| short(node), |peer| peer.name)
+    }
+
+    pub(super) fn note_failure(&self, node: NodeId) {
+        let mut failures = lock(&self.failures);
+        failures.retain(|_, time| time.elapsed() < FAILURE_MEMORY);
+        failures.insert(node, Instant::now());
+    }
+
+    pub(super) fn has_failed(&self, node: NodeId) -> bool {
+        lock(&self.failures).get(&node).is_some_and(|time| time.elapsed() < FAILURE_MEMORY)
+    }
+
     async fn read_voters(&self) -> Option<Vec<NodeId>> {
         let answer = self.client.clone().timeout(TIMEOUT).read_stale(Query::Roster).await.ok()?;
         let voters = RosterView::try_from(answer).ok()?.roster.voters;
@@ -104,12 +137,15 @@ impl Peers {
     }
 
     fn known(&self) -> MutexGuard<'_, Option<KnownVoters>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.known)
     }
 }
 
 /// Time limit for reading the version or the roster.
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for which a node is asked last after it has not answered.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Time after which the voters are read again.
 const VOTERS_AGE_MAX: Duration = Duration::from_secs(1);

@@ -120,7 +120,7 @@ impl Files {
             match (timeout_at(until, pending.next()).await, next) {
                 (Ok(Some((_, found))), _) if is_part(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
-                (_, Some(Source::Named(node) | Source::Voter(node))) => self.outgoing.note_failure(node),
+                (_, Some(Source::Named(node) | Source::Voter(node))) => self.peers.note_failure(node),
                 (_, Some(Source::Store)) => {}
                 (_, None) => return answers.into_values().fold(own, best_of),
             }
@@ -133,7 +133,7 @@ impl Files {
         let first = named.filter(|node| *node != self.peers.me).map(Source::Named);
         let mut sources = Vec::from_iter(first.into_iter().chain([Source::Store]).chain(voters));
         sources.sort_by_cached_key(|source| match *source {
-            Source::Named(node) | Source::Voter(node) => self.outgoing.has_failed(node),
+            Source::Named(node) | Source::Voter(node) => self.peers.has_failed(node),
             Source::Store => self.store_fault().is_some(),
         });
         sources
@@ -141,9 +141,11 @@ impl Files {
 
     fn silence_of(&self, source: Source) -> String {
         match source {
-            Source::Named(node) => format!("its node {} does not answer", self.name_of(node)),
+            Source::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
             Source::Store => "the store does not answer".into(),
-            Source::Voter(node) => format!("the voter {}, which may have it, does not answer", self.name_of(node)),
+            Source::Voter(node) => {
+                format!("the voter {}, which may have it, does not answer", self.peers.name_of(node))
+            }
         }
     }
 
@@ -153,7 +155,7 @@ impl Files {
             Source::Store => return self.read_store(id, offset).await,
             Source::Voter(node) => node,
         };
-        match self.ask(node, &FileQuestion::Read { file: id, offset }).await {
+        match self.peers.ask(node, &FileQuestion::Read { file: id, offset }).await {
             Ok(FileAnswer::Part(part)) => Ok(Some(part)),
             Ok(FileAnswer::NoFile) => Ok(None),
             Ok(FileAnswer::Refused(why)) => Err(why),

@@ -6,7 +6,7 @@
 //!   mounted takes files, too (O4).
 //! * A node makes one transfer of a file at a time, because the receiver has one draft of it for each sender.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -29,8 +29,6 @@ pub(super) struct Outgoing {
     in_flight: watch::Sender<BTreeSet<FileId>>,
     /// Changes whenever a transfer advances.
     pub(super) progress: watch::Sender<()>,
-    /// The nodes that have not answered lately, with the time of that.
-    failures: Mutex<BTreeMap<NodeId, Instant>>,
     /// The time since which no other voter sees the files that this node stores.
     unseen_since: Mutex<Option<Instant>>,
 }
@@ -135,7 +133,7 @@ impl Files {
     /// Returns true if a voter could take the place of this node in the pair that has a file.
     fn may_replace(&self, voter: &Peer, file: FileRef) -> bool {
         let is_third = matches!(self.ledger().partner(file.id), Some(Partner::Node(node, _)) if node != voter.node);
-        is_third && file.bytes <= COPY_MAX && !self.outgoing.has_failed(voter.node)
+        is_third && file.bytes <= COPY_MAX && !self.peers.has_failed(voter.node)
     }
 
     /// Returns true if the file is in this node's store afterwards.
@@ -188,7 +186,7 @@ impl Files {
             let part = part.map_err(|error| format!("cannot read {}: {error}", file.id))?;
             let end = offset + part.len() as u64;
             let is_last = part.is_empty() || end >= file.bytes;
-            let answer = self.ask(voter.node, &FileQuestion::Put { file, age, intent, offset, part }).await?;
+            let answer = self.peers.ask(voter.node, &FileQuestion::Put { file, age, intent, offset, part }).await?;
             self.outgoing.progress.send_replace(());
             match answer {
                 FileAnswer::Held(held) if held.len() == 1 => return Ok(held[0]),
@@ -199,7 +197,7 @@ impl Files {
                     if is_last {
                         self.verify(file).await;
                     }
-                    return Err(self.refusal(voter.node, other));
+                    return Err(self.peers.refusal(voter.node, other));
                 }
             }
         }
@@ -227,15 +225,15 @@ impl Files {
         let mut voters = Vec::from_iter(known.filter(|voter| voter.is_up));
         let first = turn.checked_rem(voters.len() as u64).unwrap_or(0);
         voters.rotate_left(first as usize);
-        voters.sort_by_cached_key(|voter| self.outgoing.has_failed(voter.node));
+        voters.sort_by_cached_key(|voter| self.peers.has_failed(voter.node));
         voters
     }
 
     /// Asks another node which files of a batch it has.
     pub(super) async fn have(&self, node: NodeId, files: &[FileRef], intent: Intent) -> Result<Vec<Held>, String> {
-        match self.ask(node, &FileQuestion::Have { files: files.to_vec(), intent }).await? {
+        match self.peers.ask(node, &FileQuestion::Have { files: files.to_vec(), intent }).await? {
             FileAnswer::Held(held) if held.len() == files.len() => Ok(held),
-            other => Err(self.refusal(node, other)),
+            other => Err(self.peers.refusal(node, other)),
         }
     }
 
@@ -243,38 +241,9 @@ impl Files {
     pub(super) async fn is_staying(&self, node: NodeId) -> bool {
         self.have(node, &[], Intent::Pair).await.is_ok()
     }
-
-    /// Asks another node, and remembers if it does not answer. The box keeps the futures of all callers small.
-    pub(super) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
-        Box::pin(self.peers.ask(node, question)).await.inspect_err(|_| self.outgoing.note_failure(node))
-    }
-
-    /// Describes an answer that is not the expected one.
-    pub(super) fn refusal(&self, node: NodeId, answer: FileAnswer) -> String {
-        let name = self.name_of(node);
-        match answer {
-            FileAnswer::Refused(why) => format!("{name} refuses: {why}"),
-            FileAnswer::Busy => format!("{name} is busy"),
-            _ => format!("the answer of {name} does not fit the question"),
-        }
-    }
-
-    pub(super) fn name_of(&self, node: NodeId) -> String {
-        self.peers.directory.peer(node).map_or_else(|| api::types::short(node), |peer| peer.name)
-    }
 }
 
 impl Outgoing {
-    pub(super) fn note_failure(&self, node: NodeId) {
-        let mut failures = lock(&self.failures);
-        failures.retain(|_, time| time.elapsed() < FAILURE_MEMORY);
-        failures.insert(node, Instant::now());
-    }
-
-    pub(super) fn has_failed(&self, node: NodeId) -> bool {
-        lock(&self.failures).get(&node).is_some_and(|time| time.elapsed() < FAILURE_MEMORY)
-    }
-
     async fn claim(&self, id: FileId) -> Claim<'_> {
         let mut changes = self.in_flight.subscribe();
         while !self.in_flight.send_if_modified(|ids| ids.insert(id)) {
@@ -291,7 +260,6 @@ impl Default for Outgoing {
             large_transfers: Semaphore::new(LARGE_TRANSFERS_MAX),
             in_flight: watch::Sender::default(),
             progress: watch::Sender::default(),
-            failures: Mutex::default(),
             unseen_since: Mutex::default(),
         }
     }
@@ -319,9 +287,6 @@ const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Interval at which an upload counts as progress.
 const UPLOAD_TICK: Duration = Duration::from_secs(1);
-
-/// Time for which a node is asked last after it has not answered.
-const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Time after which a store counts as not shared. NFS may hide a new file from other machines for so long.
 const UNSHARED_AFTER: Duration = Duration::from_secs(60);
