@@ -207,6 +207,8 @@ where
 }
 
 /// Awaits at most `limit` futures at a time, and returns their results in order.
+///
+/// Unlike with `StreamExt::buffered`, a slow future does not keep later ones from starting before a shared deadline.
 async fn at_most<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
     let (permits, mut limited) = (&Semaphore::new(limit), Vec::new());
     for future in work {
