@@ -213,8 +213,8 @@ async fn suspend(
     let client = state.client(&headers);
     state.answer(client.require(Query::Steps(StepQuery::new(attempt.task)).since())).await?;
     let is_new = state.held(&id, attempt, fence).is_some_and(|held| {
-        if let Some(TaskProgress { fraction, text }) = &report.progress {
-            held.cx.report_progress(TaskProgress::new(*fraction, text));
+        if let Some(last) = &report.progress {
+            held.cx.report_progress(TaskProgress::new(last.fraction, &last.text));
         }
         let result = add_effects(&held, report.effects()).and(Err(TaskError::suspended(suspension)));
         state.node.http_workers().finish(&id, fence, result)

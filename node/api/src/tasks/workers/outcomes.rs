@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::types::{Encoding, Schema, TaskProgress, TaskState};
+use crate::types::{Encoding, Schema, TaskState};
 
 /// The result of an attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -131,12 +131,23 @@ pub struct SuspendAttempt {
     pub needs_resume: bool,
     /// The last progress of the attempt, which the task shows while it waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    // The schema stands here, because the named one describes answers, which always have a text.
-    #[cfg_attr(test, schemars(schema_with = "TaskProgress::json_schema"))]
-    pub progress: Option<TaskProgress>,
+    pub progress: Option<LastProgress>,
     /// The next round, if the task begins anew.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<NextRound>,
+}
+
+/// The progress that an attempt reports when it is suspended.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LastProgress {
+    /// The part of the work that is done, from 0 to 1, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fraction: Option<f64>,
+    /// The progress in words.
+    pub text: String,
 }
 
 /// A new beginning of a task under its id and its once key. Its steps are removed, and none of them is undone.

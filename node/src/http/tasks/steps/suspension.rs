@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::diagnostic::Diagnostic;
-use api::types::{Encoding, TaskProgress, given};
+use api::types::{Encoding, LastProgress, given};
 use protocol::state::bounds::MAX_STEP_NAME;
 use protocol::state::{Restart, Suspension};
 use serde::Deserialize;
@@ -24,7 +24,7 @@ pub(crate) struct SuspensionReport {
     pause: Option<String>,
     #[serde(default)]
     needs_resume: bool,
-    pub(crate) progress: Option<TaskProgress>,
+    pub(crate) progress: Option<LastProgress>,
     restart: Option<NextRound>,
 }
 
