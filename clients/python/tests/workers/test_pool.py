@@ -15,6 +15,7 @@ from tenure._worker.children import Child
 from tenure._worker.messages import Channel, Done, Start
 from tenure._worker.pool import Plan, Run, lines, stops
 from tenure._worker.pool.processes import State
+from tenure._worker.registration import Registration
 from tenure._worker.reports import Reports
 from tenure.testing import _running
 
@@ -51,6 +52,16 @@ class Stops(unittest.TestCase):
         self.stops.begin(self.runs[1], 1, may_wait=False)
         self.stops.begin(self.runs[1], 3, may_wait=True)
         assert self.is_killed_at(5)
+
+    def test_a_survivor_waits_beyond_its_time_limit_only_by_the_order_of_a_node(self) -> None:
+        run = self.runs[1]
+        run.start, run.since = run.start._replace(survives=60, timeout=1), run.since - 10
+        registration = mock.MagicMock(_held=self.runs, _ttl=10)
+        registration._pool.stop = lambda runs, grace: self.stops.begin(*runs, grace, may_wait=False)
+        for moves, time, is_killed in ((0, 8, False), (None, 12, True)):
+            run.moves_at_stop = moves
+            Registration._stop_late(registration)
+            assert self.is_killed_at(time) == is_killed
 
     def test_ancestors_of_the_late_task_are_not_awaited(self) -> None:
         for fence in (2, 3):

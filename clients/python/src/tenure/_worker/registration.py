@@ -353,12 +353,15 @@ class Registration:
         return False
 
     def _stop_late(self) -> None:
-        """Stop the survivors that have passed their time limit. In an outage, no node orders that."""
+        """Stop the survivors that have passed their time limit. In an outage, no node orders that.
+
+        Only a node that has ordered a stop waits for it. So this also ends the wait of a stop that the worker has begun.
+        """
         with self._changed:
             for run in self._held.values():
                 is_late = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
-                if is_late and run.start.survives and not run.is_stopped and not run.has_outcome:
-                    run.is_late = True
+                if is_late and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
+                    run.is_late |= not run.is_stopped
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
     def _stop_in_time(self, run: Run) -> None:
