@@ -12,8 +12,8 @@ from test_cluster import Cluster, double
 
 import tenure
 from tenure._worker.children import Child
-from tenure._worker.messages import Channel, Done, Start
-from tenure._worker.pool import Plan, Run, lines, stops
+from tenure._worker.messages import Aborted, Channel, Done, Ready, Start
+from tenure._worker.pool import Plan, Pool, Run, lines, stops
 from tenure._worker.pool.processes import State
 from tenure._worker.registration import Registration
 from tenure._worker.reports import Reports
@@ -113,3 +113,19 @@ class Supervisor(Cluster):
         reports.end(run_of(1), Done(1, b"", [], gives_way=True))
         assert has_ended.wait(60)
         link.acknowledge.assert_called_once_with("t1")
+
+    def test_an_attempt_ends_although_its_task_cannot_be_read(self) -> None:
+        link, ended = mock.Mock(ttl=10, read_task=mock.Mock(side_effect=ValueError)), threading.Event()
+        reports = Reports(link, mock.Mock(), mock.Mock(take=list), lambda: False, lambda _: ended.set(), mock.Mock())
+        self.addCleanup(reports.close)
+        reports.hand_back(run_of(1), "a crash")
+        assert ended.wait(60)
+
+    def test_no_report_waits_for_the_child_that_calls_the_abort_hooks(self) -> None:
+        child, aborted = mock.Mock(), Aborted(tuple(run_of(1).start), "failed", "a crash")
+        pool = Pool(Plan(lambda *_: child, True, 1, 1), mock.Mock())
+        pool._processes.replenish()
+        pool.call_abort_hooks(aborted)
+        child.send.assert_not_called()
+        pool.hear(child, [Ready([], {}, {}, [])])
+        child.send.assert_called_once_with(aborted)

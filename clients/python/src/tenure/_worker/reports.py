@@ -235,9 +235,16 @@ class Reports:
         except Exception as error:
             self._notes.event(f"{run.start.attempt}: its result was not recorded: {error}")
         finally:
-            if may_be_aborted and self._on_abort and (aborted := self._await_abort(run)):
-                self._on_abort(aborted)
+            if may_be_aborted:
+                self._tell_abort(run)
             self._on_end([run])
+
+    def _tell_abort(self, run: Run) -> None:
+        try:
+            if self._on_abort and (aborted := self._await_abort(run)):
+                self._on_abort(aborted)
+        except Exception as error:
+            self._notes.event(f"{run.start.attempt}: `on_abort` is not called because of {error!r}")
 
     def _await_abort(self, run: Run) -> Aborted | None:
         """Wait until the end of an attempt is committed. Returns a message if its task is final but not done."""

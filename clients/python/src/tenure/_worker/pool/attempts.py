@@ -74,6 +74,8 @@ class Pool:
         self._stops = Stops(plan, self._processes, self._retire)
         self._orphans = Orphans(self._processes)
         self._children = self._processes.states
+        #: The messages that wait for a healthy child. No attempt begins meanwhile, so they are few.
+        self._aborted: list[Aborted] = []
 
     def open(self, is_stopping: threading.Event) -> None:
         """Start the children, and wait until all are ready. Raises an error if one cannot start."""
@@ -93,19 +95,21 @@ class Pool:
     def close(self) -> None:
         """End the children, and wait for that. Attempts that still run are stopped."""
         with self.changed:
-            self._processes.close()
             self.stop(self.runs(), EXIT_TIME)
+            self.changed.wait_for(lambda: not self._aborted, ABORT_WAIT)
+            self._processes.close()
             for child in self._children:
                 child.is_last.set()
             self.changed.wait_for(lambda: not self._children)
         self._timers.set()
+        for aborted in self._aborted:
+            self._note(f"{Start(*aborted.start).attempt}: `on_abort` is not called, because no process was ready")
 
     def call_abort_hooks(self, aborted: Aborted) -> None:
-        """Wait for a healthy child, and let it call the hooks."""
+        """Let a healthy child call the hooks, as soon as there is one."""
         with self.changed:
-            self.changed.wait_for(lambda: self._processes.serving() or self._processes.is_closed, SLOW_START)
-            if child := self._processes.least_busy(lambda state: state.takes_plain):
-                child.send(aborted)
+            self._aborted.append(aborted)
+            self._pass_aborted_on()
 
     # The caller of these methods holds `changed`.
 
@@ -273,6 +277,7 @@ class Pool:
         if isinstance(message, Ready):
             self.ready = self.ready or message
             self._processes.note_ready(state)
+            self._pass_aborted_on()
         elif isinstance(message, Broken):
             self._processes.note_broken(state, message)
         elif isinstance(message, Leftovers):
@@ -298,6 +303,11 @@ class Pool:
             state.waiting += run.is_waiting
             self._processes.replenish()
         self.changed.notify_all()
+
+    def _pass_aborted_on(self) -> None:
+        if self._aborted and (child := self._processes.least_busy(lambda state: state.is_serving)):
+            child.send(*self._aborted)
+            self._aborted.clear()
 
     def _remove(self, child: Child, state: State, fence: int) -> Run | None:
         run = state.runs.pop(fence, None)
@@ -348,6 +358,9 @@ class Pool:
 
 #: Time in seconds from the order to stop a function to the end of its process.
 GRACE = 3.0
+
+#: Time in seconds for which a pool that closes waits for a child that can call the hooks for aborted tasks.
+ABORT_WAIT = 5.0
 
 #: The part of its time limit for which an attempt may wait for the start of a process.
 NEGLIGIBLE = 0.01
