@@ -27,7 +27,7 @@ class Rule(unittest.TestCase):
         """Return the reports of looks that see these tasks."""
         self.link.ask = mock.Mock(side_effect=error)
         for task in seen:
-            self.attempt.awaited = task
+            self.attempt.oldest_awaited = task
             self.waits.look()
         return [call.args[1]["task"] for call in self.link.ask.call_args_list]
 
@@ -51,8 +51,8 @@ class Rule(unittest.TestCase):
         context = Context()
         attempt = context.run(tenure.current)
         waits = [context.run(Wait, task) for task in ("t9", "t9", "t10", "", "typo")]
-        for wait, oldest in zip(waits, ("t9", "t9", "t10", None, None)):
-            assert state_of(attempt).waits.oldest() == oldest
+        for wait, tasks in zip(waits, (("t9", "t10"), ("t9", "t10"), ("t10",), (), ())):
+            assert state_of(attempt).waits.tasks() == tasks
             wait.end()
 
 

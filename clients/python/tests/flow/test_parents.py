@@ -86,7 +86,7 @@ class Stalls(unittest.TestCase):
             waiting = parents.Parents(note=lambda _: None, is_pending=lambda _: True)
             run = mock.Mock(is_parent=True, is_stopped=False)
             for second, task in [(0, "t2"), (5, between), (11, "t2")]:
-                run.awaited = task
+                run.oldest_awaited = task
                 with mock.patch.object(parents, "now", return_value=second):
                     stalled = waiting.look([run], has_room=True)
             assert (stalled == [run]) == is_handed_back

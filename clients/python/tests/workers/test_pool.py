@@ -66,7 +66,7 @@ class Stops(unittest.TestCase):
     def test_ancestors_of_the_late_task_are_not_awaited(self) -> None:
         for fence in (2, 3):
             assert not self.is_killed_at(5)
-            self.runs[fence].is_parent, self.runs[fence].awaited = True, f"t{fence - 1}"
+            self.runs[fence].is_parent, self.runs[fence].awaited = True, ("t0", f"t{fence - 1}")
         assert self.is_killed_at(5)
 
     def test_a_parent_is_not_awaited_if_late_tasks_have_all_slots(self) -> None:

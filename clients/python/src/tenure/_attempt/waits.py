@@ -32,7 +32,11 @@ class Waits:
             if was_waiting != bool(self._open):
                 host.lend(not was_waiting)
 
-    def oldest(self) -> str | None:
-        """Return the id of the oldest awaited task."""
-        number = min((wait.number for wait in self._open.copy() if wait.number), default=0)
-        return f"t{number}" if number else None
+    def tasks(self) -> tuple[str, ...]:
+        """Return the ids of the awaited tasks, oldest first."""
+        numbers = sorted({wait.number for wait in self._open.copy() if wait.number})
+        return tuple(f"t{number}" for number in numbers[:TASKS_MAX])
+
+
+#: Number of awaited tasks that a worker is told of, about once a second. Later ones are unlikely to have begun.
+TASKS_MAX = 4096

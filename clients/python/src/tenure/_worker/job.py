@@ -40,8 +40,8 @@ class Job:
     function: TaskFunction[Any, Any] | None
     #: The thread that is in the function, unless that is an ``async`` one.
     thread: int | None = None
-    #: The awaited task that the supervisor knows of.
-    awaited: str | None = None
+    #: The awaited tasks that the supervisor knows of.
+    awaited: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         self.state = state_of(self.attempt)

@@ -165,10 +165,10 @@ class Suspended(NamedTuple):
 
 
 class Awaited(NamedTuple):
-    """The oldest task that an attempt waits for has changed."""
+    """The tasks that an attempt waits for have changed. The oldest comes first."""
 
     fence: int
-    task: str | None
+    tasks: tuple[str, ...]
 
 
 class Alive(NamedTuple):

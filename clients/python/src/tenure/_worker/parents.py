@@ -34,8 +34,8 @@ class Parents:
             if run not in self._waits:
                 self._note(f"{run.start.attempt} {run.start.kind}: waits for other tasks; {_plan(run)}")
             # A parent that polls waits for no task between two of its waits.
-            if run not in self._waits or run.awaited not in (None, self._waits[run][0]):
-                self._waits[run] = run.awaited, now()
+            if run not in self._waits or run.oldest_awaited not in (None, self._waits[run][0]):
+                self._waits[run] = run.oldest_awaited, now()
         repeatable = [run for run in parents if run.start.may_repeat]
         # One request at each look leaves time for the polls.
         oldest = min(repeatable, key=lambda run: self._waits[run][1], default=None)

@@ -420,9 +420,9 @@ def _news_of(job: Job) -> Iterator[Message]:
     fence, attempt = job.start.fence, job.attempt
     if progress := job.progress():
         yield Progress(fence, **progress)
-    if (task := state_of(attempt).waits.oldest()) != job.awaited:
-        job.awaited = task
-        yield Awaited(fence, task)
+    if (tasks := job.state.waits.tasks()) != job.awaited:
+        job.awaited = tasks
+        yield Awaited(fence, tasks)
     if job.state.ending.is_overdue() and not attempt.stopped.is_set():
         yield Output(fence, b"[tenure: a step has ended this attempt, but its code goes on; stopping it]\n", None)
         yield Overdue(fence, pack(job.ending()))

@@ -47,10 +47,10 @@ class Waits:
         """Send the changes since the last look."""
         self._states = {run: self._states.get(run) or _State() for run in self._running()}
         for run, state in self._states.items():
-            task = run.awaited
+            task = run.oldest_awaited
             state.wanted, state.seen = task if task == state.seen else None, task
         for run, state in self._states.items():
-            if state.wanted != run.awaited:
+            if state.wanted != run.oldest_awaited:
                 state.wanted = None  # The wait has ended during the earlier requests.
             if state.wanted != state.stored and not self._send(run, state):
                 break

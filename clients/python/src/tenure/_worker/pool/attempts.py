@@ -287,7 +287,7 @@ class Pool:
         elif isinstance(message, Progress) and message.fence in state.runs:
             state.runs[message.fence].progress = message
         elif isinstance(message, Awaited) and message.fence in state.runs:
-            state.runs[message.fence].awaited = message.task
+            state.runs[message.fence].awaited = message.tasks
         elif isinstance(message, Alive):
             for fence in state.runs.keys() & message.fences:
                 state.runs[fence].alive_at = now()
@@ -313,7 +313,7 @@ class Pool:
         run = state.runs.pop(fence, None)
         if run is not None:
             state.waiting -= run.is_waiting
-            run.awaited = None
+            run.awaited = ()
             self._stops.forget(run)
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()

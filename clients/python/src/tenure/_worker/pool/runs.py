@@ -65,8 +65,8 @@ class Run:
     ending: Outcome | None = None
     #: True if it has a result, and a failure in its place could undo steps.
     has_steps: bool = False
-    #: The oldest task that it waited for at the last heartbeat.
-    awaited: str | None = None
+    #: The tasks that it waited for at the last heartbeat, oldest first.
+    awaited: tuple[str, ...] = ()
     #: The times of the next steps against a function that must stop.
     interrupt_at: float | None = None
     kill_at: float = inf
@@ -84,6 +84,10 @@ class Run:
     @property
     def is_stopped(self) -> bool:
         return self.kill_at < inf
+
+    @property
+    def oldest_awaited(self) -> str | None:
+        return self.awaited[0] if self.awaited else None
 
     @property
     def is_waiting(self) -> bool:

@@ -73,7 +73,7 @@ class Stops:
             return late | parents
         blocked, found = set(late), late
         while tasks := {run.start.task for run in found}:
-            found = {run for run in parents - blocked if run.awaited in tasks}
+            found = {run for run in parents - blocked if not tasks.isdisjoint(run.awaited)}
             blocked |= found
         return blocked
 
