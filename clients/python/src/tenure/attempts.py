@@ -146,7 +146,10 @@ class Attempt(StepMethods):
 
     @property
     def is_last(self) -> bool:
-        """True if no retry is left. This asks the cluster each time, and is also true without an answer."""
+        """True if no retry is left. This blocks for a request to the cluster, and is also true without an answer.
+
+        A hook that has got the error of an ``async`` function finds the answer ready.
+        """
         return not self._state.host.has_retry(self)
 
     def is_final(self, error: BaseException) -> bool:

@@ -67,6 +67,28 @@ class Hooks(unittest.TestCase):
         assert submitted == {"t1": (2,), "t2": (4, 5), "t3": (6,)}
         assert seen == [("t1", (2,), {"by": 3}, True, 6), ("t2", (4, 5), {}, False, 20), ("t3", (), {}, False, None)]
 
+    def test_a_hook_learns_of_a_final_error_without_a_request_in_the_event_loop(self) -> None:
+        finals, loops, send = [], [], tenure._http.Transport.send
+
+        def note_loop(*args: object, **options: object) -> object:
+            loops.append(asyncio._get_running_loop())
+            return send(*args, **options)
+
+        @tenure.around_attempt
+        def report(attempt: tenure.Attempt) -> Iterator[None]:
+            try:
+                yield
+            except KeyError as error:
+                finals.append(attempt.is_final(error))
+
+        @tenure.task(name="miss", retries=1, backoff=0.01)
+        async def miss() -> None:
+            raise KeyError
+
+        with tenure.testing.cluster(miss) as client, mock.patch.object(tenure._http.Transport, "send", note_loop):
+            self.assertRaisesRegex(tenure.TaskFailed, "KeyError", client.submit(miss).result, 60)
+        assert finals == [False, True] and not any(loops)
+
     def test_a_request_id_travels_by_every_way_to_submit(self) -> None:
         request_id, ways = example("orders")["request_id"], []
         tenure.on_submit(lambda submission: ways.append(submission.way))

@@ -41,6 +41,9 @@ class Host:
         """Return true if another attempt can follow a failure."""
         return False
 
+    async def prefetch_retry(self, attempt: Attempt) -> None:
+        """Fetch the answer of :meth:`has_retry`, so that it does not block the event loop."""
+
     def open_steps(self, attempt: Attempt) -> Workflow | None:
         """Return the steps of the task. This is called at their first use, so that other tasks pay nothing."""
         return None

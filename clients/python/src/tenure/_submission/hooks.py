@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, TypeVar
 
+from .._attempt.state import state_of
 from ..attempts import Attempt
 from ..errors import TaskFailed
 
@@ -119,7 +120,13 @@ async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIt
                 stack.push_async_exit(partial(_leave_async, entered))
             elif not only_async:
                 _enter(stack, manager, attempt)
-        yield
+        try:
+            yield
+        except (Exception, SystemExit):
+            # A hook may ask whether this error is final, and a plain one cannot await the answer.
+            if ATTEMPT_HOOKS and not attempt.stopped.is_set():
+                await state_of(attempt).host.prefetch_retry(attempt)
+            raise
 
 
 def _add(hooks: list[Any], hook: object, name: str) -> None:

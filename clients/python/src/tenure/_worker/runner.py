@@ -37,6 +37,7 @@ from .._workflows.cluster import ClusterStore
 from .._workflows.workflow import Workflow
 from ..attempts import RUNNERS, Attempt
 from ..errors import Stopped, TaskFailed, TenureError, of_problem
+from ..steps._coroutines import in_thread
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
 from .context import await_hook, copy_for_attempt
@@ -337,7 +338,9 @@ class Runner:
         assignment = Assignment(
             self._functions.get(start.kind), input, is_in_workflow, start.step_key, start.may_repeat
         )
-        state_of(attempt).assign(_RunnerHost(self, start, is_aborted), assignment, has_steps=start.has_steps)
+        state_of(attempt).assign(
+            _RunnerHost(self, start, known_retry=False if is_aborted else None), assignment, has_steps=start.has_steps
+        )
         return attempt
 
     def _connect(self, fence: int) -> Transport:
@@ -366,8 +369,8 @@ class _RunnerHost(Host):
 
     runner: Runner
     start: Start
-    #: True if the task has ended, and the attempt exists only for the hooks.
-    is_aborted: bool
+    #: The answer of :meth:`has_retry`, if it needs no request.
+    known_retry: bool | None
 
     def save(self, state: Any) -> None:
         self.runner._request(self.start.fence, "checkpoint", encoded(dumps(state).encode(), "checkpoint"))
@@ -396,13 +399,16 @@ class _RunnerHost(Host):
         return self.runner._lease.is_draining
 
     def has_retry(self, attempt: Attempt) -> bool:
-        if self.is_aborted:
-            return False
+        if self.known_retry is not None:
+            return self.known_retry
         try:
             budget = self._connect().send("GET", f"/v1/tasks/{attempt.task}/explain").json().get("budget")
         except TenureError:
             return False
         return bool(budget and budget["failures"] < budget["retries"])
+
+    async def prefetch_retry(self, attempt: Attempt) -> None:
+        self.known_retry = await in_thread(self.has_retry, attempt)
 
     def open_steps(self, attempt: Attempt) -> Workflow:
         function, store = state_of(attempt).assignment.function, ClusterStore(attempt, self._connect)
