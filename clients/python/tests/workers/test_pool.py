@@ -41,11 +41,13 @@ class Stops(unittest.TestCase):
         return self.processes.kill.called
 
     def test_stuck_neighbours_are_not_awaited(self) -> None:
-        self.runs[2].alive_at = 10
+        self.clock.return_value = 10
+        self.stops.note_alive(self.runs[2])
         assert not self.is_killed_at(24) and self.is_killed_at(25)
 
     def test_the_wait_has_a_bound(self) -> None:
-        self.runs[2].alive_at = 100
+        self.clock.return_value = 100
+        self.stops.note_alive(self.runs[2])
         assert not self.is_killed_at(102) and self.is_killed_at(103)
 
     def test_the_end_of_the_lease_overrides_the_wait(self) -> None:

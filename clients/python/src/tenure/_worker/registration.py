@@ -303,7 +303,8 @@ class Registration:
             asked = now()
             # The node lets others begin soon after a heartbeat has left an attempt out.
             runs = {run.start.fence: run for run in self._running()}
-            progress = [shown._asdict() for run in runs.values() if (shown := run.notice or run.progress)]
+            with self._changed:
+                progress = [shown._asdict() for run in runs.values() if (shown := self._pool.progress(run))]
             body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
             stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
             if stopping and self.link.knows_stopping:
@@ -343,8 +344,9 @@ class Registration:
                 if not left:
                     break
                 self.link.is_settled.clear()
+                kills = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
             # A move hands the other attempts back, so their functions must have ended.
-            if any(run.is_given_up and now() < run.kill_by + KILL_TIME for run in self._running()):
+            if kills and now() < max(kills) + KILL_TIME:
                 self._is_lost.wait(0.05)
             elif not self._move(self._stop_at + min(left), is_late=True):
                 break

@@ -175,6 +175,14 @@ class Pool:
             self._stops.begin(run, grace, may_wait)
             self._timers.set()
 
+    def kill_by(self, run: Run) -> float:
+        """Return the latest time at which the process of a stopped function is killed."""
+        return self._stops.kill_by(run)
+
+    def progress(self, run: Run) -> Progress | None:
+        """Return the progress of an attempt, or the text about the neighbour that its stop waits for."""
+        return self._stops.notice(run) or run.progress
+
     def recall(self, runs: list[Run], why: str, grace: float) -> None:
         """Stop functions, and hand their attempts back when they have ended."""
         for run in runs:
@@ -290,7 +298,7 @@ class Pool:
             state.runs[message.fence].awaited = message.tasks
         elif isinstance(message, Alive):
             for fence in state.runs.keys() & message.fences:
-                state.runs[fence].alive_at = now()
+                self._stops.note_alive(state.runs[fence])
         elif isinstance(message, Overdue) and (run := state.runs.get(message.fence)) and not run.is_stopped:
             run.ending = unpack(message.outcome)
             self.stop([run], GRACE, may_wait=True)

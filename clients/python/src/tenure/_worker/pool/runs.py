@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from math import inf
 from typing import Protocol
 
 from ..._base.clock import now
@@ -67,23 +66,12 @@ class Run:
     has_steps: bool = False
     #: The tasks that it waited for at the last heartbeat, oldest first.
     awaited: tuple[str, ...] = ()
-    #: The times of the next steps against a function that must stop.
-    interrupt_at: float | None = None
-    kill_at: float = inf
-    #: The time after which the end of its process waits for no neighbour.
-    kill_by: float = inf
-    #: The text about that wait, which replaces its progress.
-    notice: Progress | None = None
-    #: The last time at which its child has said that it can go on.
-    alive_at: float = -inf
+    #: True once it was asked to stop.
+    is_stopped: bool = False
     #: True if its process has ended before its function.
     has_lost_process: bool = False
     #: True if the cluster may drop its result early.
     gives_way: bool = False
-
-    @property
-    def is_stopped(self) -> bool:
-        return self.kill_at < inf
 
     @property
     def oldest_awaited(self) -> str | None:

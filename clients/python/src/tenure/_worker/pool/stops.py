@@ -7,12 +7,28 @@ while one of them goes on. Until then, the late attempt keeps its slot, and the 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
 
 from ..._base.clock import now
 from ..children import Child
 from ..messages import Interrupt, Ping, Progress, Stop
 from .processes import Plan, Processes, State
 from .runs import Run
+
+
+@dataclass
+class _Stop:
+    """The times of the next steps against one function."""
+
+    child: Child
+    interrupt_at: float | None
+    kill_at: float = inf
+    #: The time after which the end of its process waits for no neighbour.
+    kill_by: float = inf
+    #: The text about that wait.
+    notice: Progress | None = None
+    is_killed: bool = False
 
 
 class Stops:
@@ -22,46 +38,60 @@ class Stops:
         self._plan = plan
         self._processes = processes
         self._retire = retire
-        self._children: dict[Run, Child] = {}
+        self._stops: dict[Run, _Stop] = {}
+        #: The last time at which the child of an attempt has said that it can go on.
+        self._alive_at: dict[Run, float] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._children)
+        return any(not stop.is_killed for stop in self._stops.values())
 
     def begin(self, run: Run, grace: float, may_wait: bool) -> None:
         """Ask a function to stop. A further call can only bring its end forward."""
         child = next((child for child, state in self._processes.states.items() if run.start.fence in state.runs), None)
         if child is not None and not run.is_stopped:
             child.send(Stop(run.start.fence))
-            run.interrupt_at = now() + grace / 3 if self._plan.has_processes else None
-            self._children[run] = child
-        end = now() + grace
-        run.kill_at = min(run.kill_at, end)
-        run.kill_by = min(run.kill_by, end + (self._plan.stop_wait if may_wait else 0.0))
+            self._stops[run] = _Stop(child, now() + grace / 3 if self._plan.has_processes else None)
+        run.is_stopped = True
+        if stop := self._stops.get(run):
+            end = now() + grace
+            stop.kill_at = min(stop.kill_at, end)
+            stop.kill_by = min(stop.kill_by, end + (self._plan.stop_wait if may_wait else 0.0))
+
+    def note_alive(self, run: Run) -> None:
+        self._alive_at[run] = now()
 
     def forget(self, run: Run) -> None:
-        self._children.pop(run, None)
+        self._stops.pop(run, None)
+        self._alive_at.pop(run, None)
+
+    def kill_by(self, run: Run) -> float:
+        return stop.kill_by if (stop := self._stops.get(run)) else -inf
+
+    def notice(self, run: Run) -> Progress | None:
+        return stop.notice if (stop := self._stops.get(run)) else None
 
     def enforce(self) -> list[tuple[Run, Child]]:
         """Take the steps that are due. Returns the attempts to give up, since nothing can end their threads."""
-        for run, child in self._children.items():
-            if run.interrupt_at is not None and run.interrupt_at <= now():
-                run.interrupt_at = None
-                child.send(Interrupt(run.start.fence))
+        pending = {run: stop for run, stop in self._stops.items() if not stop.is_killed}
+        for run, stop in pending.items():
+            if stop.interrupt_at is not None and stop.interrupt_at <= now():
+                stop.interrupt_at = None
+                stop.child.send(Interrupt(run.start.fence))
                 # An exception at any place may leave the state of a library broken.
-                self._retire(child, self._processes.states[child])
-        late = {run: child for run, child in self._children.items() if run.kill_at <= now()}
+                self._retire(stop.child, self._processes.states[stop.child])
+        late = {run: stop for run, stop in pending.items() if stop.kill_at <= now()}
         if not self._plan.has_processes:
             # Resources are held until the thread ends.
-            return [(run, child) for run, child in late.items() if not run.start.resources or self._processes.is_closed]
+            return [(run, late[run].child) for run in late if not run.start.resources or self._processes.is_closed]
         blocked = self._blocked_by(set(late))
-        for run, child in late.items():
-            others = (other for other in self._processes.states[child].runs.values() if other not in blocked)
-            neighbour = next((other for other in others if _goes_on(other, run)), None)
-            if neighbour is not None and now() < run.kill_by:
-                self._wait(run, child, neighbour)
+        for run, stop in late.items():
+            others = (other for other in self._processes.states[stop.child].runs.values() if other not in blocked)
+            neighbour = next((other for other in others if self._goes_on(other, stop)), None)
+            if neighbour is not None and now() < stop.kill_by:
+                self._wait(run, stop, neighbour)
             else:
-                self.forget(run)
-                self._processes.kill(child)
+                stop.is_killed = True
+                self._processes.kill(stop.child)
         return []
 
     def _blocked_by(self, late: set[Run]) -> set[Run]:
@@ -77,20 +107,19 @@ class Stops:
             blocked |= found
         return blocked
 
-    def _wait(self, run: Run, child: Child, neighbour: Run) -> None:
+    def _wait(self, run: Run, stop: _Stop, neighbour: Run) -> None:
         text = f"it does not stop; the end of its process waits for {neighbour.start.attempt}"
-        if run.notice is None or run.notice.text != text:
-            run.notice = Progress(run.start.fence, None, text)
+        if stop.notice is None or stop.notice.text != text:
+            stop.notice = Progress(run.start.fence, None, text)
             run.owner.write(run, f"[tenure: {text}]\n".encode())
-        state = self._processes.states[child]
+        state = self._processes.states[stop.child]
         if state.ping_at <= now():
             state.ping_at = now() + PING_PAUSE
-            child.send(Ping())
+            stop.child.send(Ping())
 
-
-def _goes_on(neighbour: Run, late: Run) -> bool:
-    """Return true unless a function has ended, or is held up by the interpreter lock or a blocked event loop."""
-    return not neighbour.withheld and now() < max(neighbour.alive_at, late.kill_at) + PING_TIMEOUT
+    def _goes_on(self, neighbour: Run, stop: _Stop) -> bool:
+        """Return true unless a function has ended, or is held up by the interpreter lock or a blocked event loop."""
+        return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.kill_at) + PING_TIMEOUT
 
 
 #: Time in seconds between two pings, and without an answer after which a function counts as stuck.
