@@ -87,7 +87,7 @@ class _ProcessRunner(Runner):
 
     def _limit(self) -> float:
         """Return the end of the lease, and after it the time by which the next function must have ended."""
-        if now() < (until := self._lease.until):
+        if now() < (until := self._uplink.lease.until):
             return until
         return until + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
 

@@ -84,9 +84,8 @@ class Runner:
         self.channel = channel
         self.jobs: dict[int, Job] = {}
         self._functions = functions
-        self._lease = Lease(float("inf"))
+        self._uplink = _Uplink(channel)
         self._notes: list[str] = []
-        self._process = process()
         #: The context variables after the imports and the hooks.
         self._context = Context()
         self._loop: LoopThread | None = None
@@ -104,10 +103,6 @@ class Runner:
         self._first: SimpleQueue[Job | None] = SimpleQueue()
         self._is_first_idle = True
         self._is_ending = False
-        self._numbers = itertools.count()
-        self._requests: dict[int, Future[Any]] = {}
-        #: The connections for steps, from the first one on.
-        self._http: Transport | None = None
 
     def run(self) -> None:
         """Call the hooks, and then run attempts until the supervisor says that none follow."""
@@ -128,8 +123,7 @@ class Runner:
             RUNNERS.pop(self, None)
             if self._loop is not None:
                 self._loop.close()
-            if self._http is not None:
-                self._http.close()
+            self._uplink.close()
             if self._django is not None:
                 self._django.close_all()
 
@@ -149,14 +143,11 @@ class Runner:
         elif isinstance(message, Aborted):
             self._tell_aborted(message)
         elif isinstance(message, Lease):
-            self._lease = message
+            self._uplink.lease = message
             if news := [one for job in self.jobs.copy().values() for one in _news_of(job)]:
                 self.channel.send(*news)
-        elif isinstance(message, Answer) and (request := self._requests.pop(message.number, None)):
-            if message.problem is None:
-                request.set_result(message.value)
-            else:
-                request.set_exception(of_problem(0, message.problem))
+        elif isinstance(message, Answer):
+            self._uplink.resolve(message)
 
     def end(self, outcome: Outcome) -> None:
         """Tell the supervisor that a function has ended."""
@@ -207,8 +198,7 @@ class Runner:
                     self._tell_aborted(message)
         finally:
             self._is_ending = True
-            for request in self._requests.copy().values():
-                request.set_exception(Stopped())
+            self._uplink.end_requests()
             for queue in (self._first, *self._idle):
                 queue.put(None)
 
@@ -338,28 +328,64 @@ class Runner:
         assignment = Assignment(
             self._functions.get(start.kind), input, is_in_workflow, start.step_key, start.may_repeat
         )
-        state_of(attempt).assign(
-            _RunnerHost(self, start, known_retry=False if is_aborted else None), assignment, has_steps=start.has_steps
-        )
+        host = _RunnerHost(self._uplink, start, known_retry=False if is_aborted else None)
+        state_of(attempt).assign(host, assignment, has_steps=start.has_steps)
         return attempt
 
-    def _connect(self, fence: int) -> Transport:
+
+class _Uplink:
+    """The lease and the requests that the attempts of a child share."""
+
+    def __init__(self, channel: Channel) -> None:
+        self.channel = channel
+        self.lease = Lease(float("inf"))
+        self._process = process()
+        self._has_ended = False
+        self._numbers = itertools.count()
+        self._pending: dict[int, Future[Any]] = {}
+        #: The connections to the cluster, from their first use on.
+        self._http: Transport | None = None
+
+    @property
+    def is_forked(self) -> bool:
+        """True in a process that a function has forked. It must not use the channel."""
+        return process() != self._process
+
+    def connect(self, fence: int) -> Transport:
         self._refuse_forks()
         if self._http is None:
-            self._http = Transport(Place.unpacked(self._request(fence, PLACE, {})))
+            self._http = Transport(Place.unpacked(self.request(fence, PLACE, {})))
         return self._http
 
-    def _request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:
+    def request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:
+        """Send a request to the supervisor, and wait for its answer."""
         self._refuse_forks()
         number = next(self._numbers)
-        request = self._requests[number] = Future()
-        if self._is_ending:
+        request = self._pending[number] = Future()
+        if self._has_ended:
             raise Stopped
         self.channel.send(Request(fence, number, verb, body))
         return request.result()
 
+    def resolve(self, answer: Answer) -> None:
+        if request := self._pending.pop(answer.number, None):
+            if answer.problem is None:
+                request.set_result(answer.value)
+            else:
+                request.set_exception(of_problem(0, answer.problem))
+
+    def end_requests(self) -> None:
+        """Fail the pending requests and all later ones."""
+        self._has_ended = True
+        for request in self._pending.copy().values():
+            request.set_exception(Stopped())
+
+    def close(self) -> None:
+        if self._http is not None:
+            self._http.close()
+
     def _refuse_forks(self) -> None:
-        if process() != self._process:
+        if self.is_forked:
             raise TenureError("a forked child cannot use the attempt of its parent process", code="usage")
 
 
@@ -367,36 +393,36 @@ class Runner:
 class _RunnerHost(Host):
     """Serves one attempt through the supervisor of its runner."""
 
-    runner: Runner
+    uplink: _Uplink
     start: Start
     #: The answer of :meth:`has_retry`, if it needs no request.
     known_retry: bool | None
 
     def save(self, state: Any) -> None:
-        self.runner._request(self.start.fence, "checkpoint", encoded(dumps(state).encode(), "checkpoint"))
+        self.uplink.request(self.start.fence, "checkpoint", encoded(dumps(state).encode(), "checkpoint"))
 
     def undo(self, kind: Any, args: Sequence[Any], options: Mapping[str, Any]) -> None:
         def send(body: dict[str, Any]) -> None:
             # A text may be a member of an enum, which a message cannot carry.
-            self.runner._request(self.start.fence, "undo", json.loads(json.dumps(body)))
+            self.uplink.request(self.start.fence, "undo", json.loads(json.dumps(body)))
 
         record_undo(call_of(kind, args, {}), options, send)
 
     def write(self, offset: int, line: bytes) -> None:
-        if process() == self.runner._process:
-            self.runner.channel.send(Output(self.start.fence, line, None))
+        if not self.uplink.is_forked:
+            self.uplink.channel.send(Output(self.start.fence, line, None))
         else:
             print(line.decode(), end="", flush=True)
 
     def lend(self, is_waiting: bool) -> None:
-        if process() == self.runner._process:
-            self.runner.channel.send(Waiting(self.start.fence, is_waiting))
+        if not self.uplink.is_forked:
+            self.uplink.channel.send(Waiting(self.start.fence, is_waiting))
 
     def has_lease(self) -> bool:
-        return now() < self.runner._lease.until + self.start.survives
+        return now() < self.uplink.lease.until + self.start.survives
 
     def is_draining(self) -> bool:
-        return self.runner._lease.is_draining
+        return self.uplink.lease.is_draining
 
     def has_retry(self, attempt: Attempt) -> bool:
         if self.known_retry is not None:
@@ -418,7 +444,7 @@ class _RunnerHost(Host):
         return Work.of(attempt).tasks()
 
     def _connect(self) -> Transport:
-        return self.runner._connect(self.start.fence)
+        return self.uplink.connect(self.start.fence)
 
 
 def _news_of(job: Job) -> Iterator[Message]:
