@@ -357,7 +357,7 @@ class Registration:
     def _stop_late(self) -> None:
         """Stop the survivors that have passed their time limit. In an outage, no node orders that.
 
-        Only a node that has ordered a stop waits for it. So this also ends the wait of a stop that the worker has begun.
+        Only a node that has ordered a stop waits for it. So this also ends the wait of any other stop.
         """
         with self._changed:
             for run in self._held.values():
