@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 from .errors import _UNKNOWN_PATH, TenureError
 
 
 def is_cluster_full(error: TenureError) -> bool:
     """Return true if the cluster has reached its quota. A draining kind has the same code."""
     return error.code == "quota" and "the cluster is full" in str(error)
+
+
+def is_out_of_steps(error: TenureError) -> bool:
+    """Return true if a task has the largest number of steps. The other limits of steps have the same code."""
+    return re.search(r"at most \d+ steps", error.message) is not None
 
 
 def is_unknown_field(error: TenureError) -> bool:

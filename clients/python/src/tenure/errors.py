@@ -110,6 +110,8 @@ class Mistake(Fatal):
 
     #: The step whose code has begun, and whose outcome cannot be stored.
     unstored = ""
+    #: True if the task has the largest number of steps.
+    is_out_of_steps = False
 
 
 class Stopped(TenureError):

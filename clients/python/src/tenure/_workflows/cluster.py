@@ -14,7 +14,7 @@ from itertools import chain
 from typing import Any
 
 from .._attempt.state import state_of
-from .._compat import is_unknown_field, is_unknown_parameter, needs_upgrade
+from .._compat import is_out_of_steps, is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._http import Transport, escape, may_pass, with_query
 from .._submission.undo import describe_undo
 from ..attempts import Attempt
@@ -177,7 +177,9 @@ def _ending(name: str, kind: str, error: TenureError) -> BaseException:
     """Return the ending of an attempt whose change has failed. Only a verdict on the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or may_pass(error) or error.code in ("quota", "unauthorized", "config"):
         return _pause(blamed(name, kind), f"the step `{name}` cannot be stored", error)
-    return Mistake(f"the step `{name}` was refused: {error}")
+    mistake = Mistake(f"the step `{name}` was refused: {error}")
+    mistake.is_out_of_steps = is_out_of_steps(error)
+    return mistake
 
 
 def _pause(name: str, trouble: str, error: TenureError) -> BaseException:

@@ -168,7 +168,8 @@ NAME_MAX = 128
 VALUE_MAX = 256 * 1024
 VALUES_MAX = 4 * 1024 * 1024
 
-#: The undo tasks of a task, the children of a step, and the levels of a tree of children.
+#: The steps and the undo tasks of a task, the children of a step, and the levels of a tree of children.
+STEPS_MAX = 1000
 UNDOS_MAX = 64
 CHILDREN_MAX = 100_000
 LEVELS_MAX = 16

@@ -32,7 +32,7 @@ def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Su
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
-    if isinstance(error, Mistake) and f"at most {STEPS_MAX} steps" in str(error):
+    if isinstance(error, Mistake) and error.is_out_of_steps:
         remedy = f"`{resume} --restart` begins anew and repeats every step, and `{resume} --result VALUE` ends the task"
     elif step:
         remedy = f"its code has run: `{resume} --step {step} --value VALUE` goes on, and `{resume}` runs it again"
@@ -93,6 +93,3 @@ def _is_chosen(attempt: Attempt, error: Exception) -> bool:
 
 #: The errors that no program raises on purpose.
 SLIPS = (NameError, ImportError, SyntaxError)
-
-#: The largest number of steps of a task.
-STEPS_MAX = 1000

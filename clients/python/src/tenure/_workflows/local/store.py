@@ -16,9 +16,8 @@ from ..._forms.fields import date_of
 from ..._submission.undo import describe_undo
 from ...batch.uploads import describe_member
 from ...errors import Mistake
-from ...steps._mistakes import STEPS_MAX
 from ...tasks import Call
-from ..records import CHILDREN_MAX, LEVELS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
+from ..records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
 from .inbox import Inbox
 
 #: A call with the description of its task.
@@ -112,7 +111,7 @@ class LocalStore:
     def _open(self, name: str, kind: str) -> dict[str, Any]:
         steps = self.round.steps
         if name not in steps:
-            check_limit(len(steps) + 1, STEPS_MAX, "steps before a `restart`")
+            check_limit(len(steps) + 1, STEPS_MAX, "steps before a `restart`", are_steps=True)
             steps[name] = _record(name, kind, "pending")
         return steps[name]
 
@@ -241,9 +240,11 @@ class EagerStore:
         return ends
 
 
-def check_limit(count: float, most: float, things: str) -> None:
+def check_limit(count: float, most: float, things: str, *, are_steps: bool = False) -> None:
     if count > most:
-        raise Mistake(f"a cluster allows at most {most:.0f} {things}, not {count:.0f}")
+        mistake = Mistake(f"a cluster allows at most {most:.0f} {things}, not {count:.0f}")
+        mistake.is_out_of_steps = are_steps
+        raise mistake
 
 
 def _record(name: str, kind: str, state: str, **fields: Any) -> dict[str, Any]:
