@@ -87,6 +87,13 @@ class Following(RealCluster):
             task.resume()
         assert task.result(60) == Path("a/b5")
 
+    def test_a_single_plain_value_waits_only_with_its_name(self) -> None:
+        newer = tenure.task(name="thumb")(lambda folder: None)
+        with mock.patch.object(newer, "_claim_kind"):
+            plain, named = self.client.submit(newer, "a"), self.client.submit(newer, folder="a")
+        self.assertRaisesRegex(tenure.TaskFailed, "does not fit", plain.result, 60)
+        self.until(lambda: named.status().get("pause"))
+
     def test_sentry_gets_each_final_failure_once(self) -> None:
         (self.folder / "failing.py").write_text(source_of("reporting") + FAILING)
         (events := self.folder / "events").touch()
