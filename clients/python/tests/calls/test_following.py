@@ -88,9 +88,8 @@ class Following(RealCluster):
         assert task.result(60) == Path("a/b5")
 
     def test_a_single_plain_value_waits_only_with_its_name(self) -> None:
-        newer = tenure.task(name="thumb")(lambda folder: None)
-        with mock.patch.object(newer, "_claim_kind"):
-            plain, named = self.client.submit(newer, "a"), self.client.submit(newer, folder="a")
+        with mock.patch.object(thumb._parameters, "encode", Parameters(lambda folder: None).encode):
+            plain, named = self.client.submit(thumb, "a"), self.client.submit(thumb, folder="a")
         self.assertRaisesRegex(tenure.TaskFailed, "does not fit", plain.result, 60)
         self.until(lambda: named.status().get("pause"))
 
