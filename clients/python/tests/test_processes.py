@@ -191,6 +191,17 @@ class Stops(RealCluster):
         self.begun("c")
         assert not is_alive(pid)
 
+    def test_late_functions_lend_their_slots_while_they_wait_for_a_neighbour(self) -> None:
+        self.worker()
+        neighbour = self.client.submit("gate", "a", at_most_once=True)
+        pid = self.begun("a")
+        late = [self.client.submit("stubborn", name, timeout=2, retries=0) for name in "bcd"]
+        assert {self.begun(name) for name in "bcd"} == {pid}
+        assert self.client.submit("pid").result(60) != pid
+        assert is_alive(pid) and not any(task.status()["is_final"] for task in late)
+        self.open_gate()
+        assert neighbour.result(60) == pid
+
     def test_a_stubborn_function_ends_before_the_next_one_of_its_key_and_costs_its_neighbour_no_retry(self) -> None:
         self.worker("--stop-wait", "0")
         neighbour = self.client.submit("gate", "a", retries=0)

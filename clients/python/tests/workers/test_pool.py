@@ -45,6 +45,13 @@ class Stops(unittest.TestCase):
         self.stops.note_alive(self.runs[2])
         assert not self.is_killed_at(24) and self.is_killed_at(25)
 
+    def test_no_more_late_tasks_lend_than_there_are_slots(self) -> None:
+        self.runs[4] = run_of(4)
+        for fence in (2, 3):
+            self.stops.begin(self.runs[fence], 0, may_wait=True)
+        assert not self.is_killed_at(5) and self.stops.lend_slots() and not self.stops.lend_slots()
+        assert [run.is_waiting for run in self.runs.values()] == [True, True, False, False]
+
     def test_the_wait_has_a_bound(self) -> None:
         self.clock.return_value = 100
         self.stops.note_alive(self.runs[2])

@@ -350,6 +350,8 @@ class Pool:
                 abandoned = self._stops.enforce()
                 for run, child in abandoned:
                     self._remove(child, self._children[child], run.start.fence)
+                if self._stops.lend_slots():
+                    self.changed.notify_all()
                 self._processes.tick()
                 orphans = self._orphans.take_due(self._lease.is_draining)
                 is_slow = self._processes.find_slow_starts()

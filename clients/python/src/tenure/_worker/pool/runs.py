@@ -68,6 +68,8 @@ class Run:
     awaited: tuple[str, ...] = ()
     #: True once it was asked to stop.
     is_stopped: bool = False
+    #: True if it has given up its slot, because only its neighbours delay the end of its process.
+    is_set_aside: bool = False
     #: True if its process has ended before its function.
     has_lost_process: bool = False
     #: True if the cluster may drop its result early.
@@ -80,7 +82,7 @@ class Run:
     @property
     def is_waiting(self) -> bool:
         """True if its slot is lent."""
-        return self.is_parent or self.is_suspended
+        return self.is_parent or self.is_suspended or self.is_set_aside
 
     def end(self, outcome: Outcome) -> None:
         """Tell the owner that the function has ended. After a recall, even a result may be partial."""

@@ -1,7 +1,7 @@
 """The steps against functions that must stop: a request, an interrupt, and the end of their process.
 
 An attempt is *late* when its time to stop has passed. The end of its process would also end its neighbours, so it waits
-while one of them goes on. Until then, the late attempt keeps its slot, and the cluster starts no successor.
+while one of them goes on. Until then, the cluster starts no successor, but the late attempt may lend its slot.
 """
 
 from __future__ import annotations
@@ -93,6 +93,20 @@ class Stops:
                 stop.is_killed = True
                 self._processes.kill(stop.child)
         return []
+
+    def lend_slots(self) -> bool:
+        """Free the slots of attempts that wait for neighbours. Returns true if there is more room.
+
+        They keep their threads and connections, so there are at most as many of them as slots.
+        """
+        left = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
+        delayed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
+        runs = [run for run in delayed if not run.is_waiting][:left]
+        for run in runs:
+            run.is_set_aside = True
+            self._processes.states[self._stops[run].child].waiting += 1
+            self._processes.replenish()
+        return bool(runs)
 
     def _blocked_by(self, late: set[Run]) -> set[Run]:
         """Return the late attempts, and the parents that cannot end before them."""
