@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future, InvalidStateError
 from concurrent.futures._base import PENDING, RUNNING
 from contextlib import suppress
@@ -26,12 +26,12 @@ from .errors import Conflict, TaskFailed, Unavailable
 Group = dict[str, list["Future[Any]"]]
 
 
-class KindFuture(Future[Any]):
-    """The future of a task that must have a certain kind."""
+class ReadFuture(Future[Any]):
+    """A future with its own way from the final status of a task to the result."""
 
-    def __init__(self, kind: str | None) -> None:
+    def __init__(self, read: Callable[[Any], Any]) -> None:
         super().__init__()
-        self.kind = kind
+        self.read = read
 
 
 class Ends:
@@ -172,9 +172,7 @@ def _settle(future: Future[Any], end: Any) -> None:
         try:
             if isinstance(end, Exception):
                 raise end
-            if isinstance(future, KindFuture):
-                check_kind(end, future.kind)
-            result = result_of(end)
+            result = future.read(end) if isinstance(future, ReadFuture) else result_of(end)
         except Exception as error:
             future.set_exception(error.with_traceback(None))
         else:

@@ -14,10 +14,9 @@ from ._calls.changes import Changes
 from ._calls.options import SubmitOptions
 from ._calls.signatures import takes
 from ._fork import PerProcess
-from ._forms.fields import result_of
 from ._forms.resources import Resources
 from ._http.polling import Steps, ready_in
-from ._submission.describe import ForeignTask
+from ._submission.foreign import ForeignTask
 from .actors import Actor, ActorView
 from .attempts import Wait
 from .batch.async_jobs import AsyncJob
@@ -116,9 +115,9 @@ class AsyncClient:
     def task(self, id: str, *, of: Callable[..., T]) -> Task[T]: ...
 
     @overload
-    def task(self, id: str, *, of: None = None) -> Task[Any]: ...
+    def task(self, id: str, *, of: ForeignTask | None = None) -> Task[Any]: ...
 
-    def task(self, id: str, *, of: Callable[..., Any] | None = None) -> Task[Any]:
+    def task(self, id: str, *, of: Callable[..., Any] | ForeignTask | None = None) -> Task[Any]:
         """Return a handle for a task that exists, as :meth:`tenure.Client.task` does."""
         return self._client.task(id, of=of)
 
@@ -131,12 +130,14 @@ class AsyncClient:
     async def result(self, id: str, timeout: float | None = None, *, of: Callable[..., T]) -> T: ...
 
     @overload
-    async def result(self, id: str, timeout: float | None = None, *, of: None = None) -> Any: ...
+    async def result(self, id: str, timeout: float | None = None, *, of: ForeignTask | None = None) -> Any: ...
 
-    async def result(self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | None = None) -> Any:
+    async def result(
+        self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | ForeignTask | None = None
+    ) -> Any:
         """Wait for a task and return its result, as :meth:`tenure.Client.result` does."""
         task = self.task(id, of=of)
-        return await task if timeout is None else result_of(await self._end(task, timeout))
+        return await task if timeout is None else task._result_of(await self._end(task, timeout))
 
     async def status(self, task: Task | str) -> Any:
         """Return the state of a task and its history."""

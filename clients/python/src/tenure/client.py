@@ -19,7 +19,8 @@ from ._forms.resources import Resources
 from ._futures import Futures, shared_options
 from ._http import Transport, escape
 from ._http.find import find
-from ._submission.describe import ForeignTask, call_of, describe, describe_hook, pop_first, pop_options
+from ._submission.describe import call_of, describe, describe_hook, pop_first, pop_options
+from ._submission.foreign import ForeignTask, adapt
 from ._submission.once_keys import submit_once
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
@@ -172,6 +173,7 @@ class Client:
         """Submit a task again and again. This replaces the schedule with the same name.
 
         The dates are a ``cron`` expression in the time zone ``tz``, by default UTC, or have the interval ``every``.
+        For a task of Django, the default is its ``TIME_ZONE``.
         ``overlap`` is the effect of a date while the task of an earlier one has not ended. ``missed`` is the effect of
         dates at which there was no master. The other arguments are those of :meth:`submit`; ``start`` and ``deadline``
         are times from the submission of each run.
@@ -182,7 +184,10 @@ class Client:
         name, args = pop_first("name", args, named)
         kind, args = pop_first("kind", args, named)
         hook, options = pop_hook(kind, named), pop_options(ScheduleOptions, YIELDING_IN_SCHEDULES, kind, args, named)
-        new = describe_schedule(describe(call_of(kind, args, named), self.nodes, options, "schedule"), options)
+        call = call_of(kind, args, named)
+        if options.get("cron") and options.get("tz") is None and (adapted := adapt(call.kind)):
+            options["tz"] = adapted.zone
+        new = describe_schedule(describe(call, self.nodes, options, "schedule"), options)
         if hook is not None:
             new["on_failure"] = describe_hook(hook, self.nodes)
             new["task"].pop("on_failure", None)  # It replaces the hook of the decorator.
@@ -195,14 +200,15 @@ class Client:
     def task(self, id: str, *, of: Callable[..., T]) -> Task[T]: ...
 
     @overload
-    def task(self, id: str, *, of: None = None) -> Task[Any]: ...
+    def task(self, id: str, *, of: ForeignTask | None = None) -> Task[Any]: ...
 
-    def task(self, id: str, *, of: Callable[..., Any] | None = None) -> Task[Any]:
+    def task(self, id: str, *, of: Callable[..., Any] | ForeignTask | None = None) -> Task[Any]:
         """Return a handle for a task that exists.
 
         With ``of``, the result has the type of that function, and a task of another kind gives :class:`Conflict`.
         """
-        return Task(self._ends, id, kind=None if of is None else as_task(of).kind)
+        function = adapted.function if (adapted := adapt(of)) else of
+        return Task(self._ends, id, of=None if function is None else as_task(function))
 
     def task_by_key(self, key: str) -> Task:
         """Return a handle for the task that was submitted with this ``key``. Raises :class:`NotFound` without one."""
@@ -256,9 +262,11 @@ class Client:
     def result(self, id: str, timeout: float | None = None, *, of: Callable[..., T]) -> T: ...
 
     @overload
-    def result(self, id: str, timeout: float | None = None, *, of: None = None) -> Any: ...
+    def result(self, id: str, timeout: float | None = None, *, of: ForeignTask | None = None) -> Any: ...
 
-    def result(self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | None = None) -> Any:
+    def result(
+        self, id: str, timeout: float | None = None, *, of: Callable[..., Any] | ForeignTask | None = None
+    ) -> Any:
         """Wait for a task and return its result. For ``of``, see :meth:`task`."""
         return self.task(id, of=of).result(timeout)
 

@@ -13,7 +13,7 @@ from ._base.text import json_text, printable
 from ._calls.changes import Changes, changed_fields
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
-from ._ends import Ends, KindFuture, check_kind
+from ._ends import Ends, ReadFuture, check_kind
 from ._forms.arguments import encode
 from ._forms.fields import result_of, state_of
 from ._forms.resources import Resources
@@ -29,7 +29,7 @@ from .attempts import Wait
 from .batch.outputs import pieces
 from .errors import Conflict
 from .steps.views import Step, step_of
-from .tasks import Call
+from .tasks import Call, TaskFunction
 
 if TYPE_CHECKING:
     from datetime import datetime, timedelta
@@ -51,8 +51,10 @@ _ABSENT: Any = ...
 class Task(Generic[R_co]):
     """A submitted task. ``await task`` returns its result, too."""
 
-    def __init__(self, ends: Ends, id: str, conflict: str | None = None, kind: str | None = None) -> None:
-        self._kind = kind
+    def __init__(
+        self, ends: Ends, id: str, conflict: str | None = None, of: TaskFunction[Any, Any] | None = None
+    ) -> None:
+        self._of = of
         self._conflict = conflict
         self._ends = ends
         self._http = ends.http
@@ -65,7 +67,7 @@ class Task(Generic[R_co]):
     def __await__(self) -> Generator[Any, None, R_co]:
         self._check_kind()
         # One thread waits for all tasks. So a long wait neither blocks the loop nor occupies its threads.
-        future = KindFuture(self._kind)
+        future = ReadFuture(self._result_of)
         future.add_done_callback(Wait(self.id).end)
         self._ends.add([(self.id, future)])
         return asyncio.wrap_future(future).__await__()
@@ -97,7 +99,7 @@ class Task(Generic[R_co]):
             warnings.warn(message, RuntimeWarning, stacklevel=2)
         if "warning" in found:
             warnings.warn(found["warning"], RuntimeWarning, stacklevel=2)
-        return Task(self._ends, found["replay"], self._conflict, self._kind)
+        return Task(self._ends, found["replay"], self._conflict, self._of)
 
     def signal(self, name: str, value: Any) -> None:
         """Send the value that :meth:`tenure.Attempt.signal` returns, also before the task waits for it.
@@ -157,7 +159,7 @@ class Task(Generic[R_co]):
         waits here lends its slot meanwhile. Raises :class:`Conflict` if its ``key`` belongs to another function.
         """
         with Wait(self.id):
-            result: R_co = result_of(next(ready(self._end(timeout))))
+            result: R_co = self._result_of(next(ready(self._end(timeout))))
             return result
 
     def stdout(self, timeout: float | None = None) -> Iterator[bytes]:
@@ -181,10 +183,18 @@ class Task(Generic[R_co]):
         """Yield the status of the task when it has ended."""
         self._check_kind()
         view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", itemgetter("is_final"), end_of(timeout))
-        check_kind(view, self._kind)
+        check_kind(view, self._of.kind if self._of else None)
         if not view["is_final"]:
             raise TimeoutError(f"task {self.id} is still {state_of(view)}{_obstacle(view)}")
         yield view
+
+    def _result_of(self, view: Mapping[str, Any]) -> Any:
+        """Return the result in a final status, without the envelope of a framework."""
+        if self._of is None:
+            return result_of(view)
+        check_kind(view, self._of.kind)
+        unwrap = self._of._shown_result
+        return unwrap(result_of(view)) if unwrap else result_of(view)
 
     def _check_kind(self) -> None:
         if self._conflict:

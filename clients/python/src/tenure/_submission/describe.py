@@ -4,23 +4,17 @@ from __future__ import annotations
 
 import uuid
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import MappingProxyType
-from typing import Any, Protocol
+from typing import Any
 
 from .._calls.options import fields_of, given, merged
 from .._forms import arguments
 from .._forms.names import headers_for
 from ..tasks import Call, as_task, flattened, task_of
+from .foreign import adapt
 from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
 from .on_failure import Hook, NewHook
-
-
-class ForeignTask(Protocol):
-    """A task of Django, for which one of the ``RESOLVERS`` gives the description."""
-
-    @property
-    def module_path(self) -> str: ...
 
 
 def describe(
@@ -62,15 +56,17 @@ def sent_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     return fields
 
 
-def describe_hook(hook: object, nodes: tuple[str, ...]) -> NewHook:
+def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
     """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
     if function := task_of(hook):
         hook = Hook(function)
+    elif adapt(hook):
+        hook = Hook(hook)
     if not isinstance(hook, Hook):
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
-    call = hook._task if isinstance(hook._task, Call) else Call(hook._task, [{}])
+    call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [{}], {})
     new = NewHook(describe(call, nodes, hook._options, "on_failure"))
-    new.call = call
+    new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
     if call is not hook._task:
         del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new
@@ -82,9 +78,8 @@ def resolve(call: Call[Any], nodes: tuple[str, ...]) -> tuple[dict[str, Any], Ma
         # The worker may be in any language, and a single list may stand for its arguments.
         text = arguments.encode(call.args, call.kwargs)
         return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
-    for resolver in RESOLVERS:
-        if resolved := resolver(call):
-            return resolved
+    if adapted := adapt(call.kind):
+        return {"kind": adapted.function.kind, "payload_text": adapted.encode(call)}, adapted.options
     function = as_task(call.kind)
     function._claim_kind(nodes)
     text = function._parameters.encode(call.args, call.kwargs)
@@ -138,7 +133,3 @@ def _warn(text: str) -> None:
     warnings.warn(
         f"{text}; keep them apart, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4
     )
-
-
-#: Functions like :func:`resolve` for the tasks of frameworks. Each returns ``None`` for any other call.
-RESOLVERS: list[Callable[[Call[Any]], tuple[dict[str, Any], Mapping[str, Any]] | None]] = []

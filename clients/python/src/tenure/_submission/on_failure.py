@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .._calls.options import RunOptions, given
 from .._forms.fields import check_options
 from ..tasks import Call, TaskFunction
+from .foreign import ForeignTask
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -20,7 +21,9 @@ class Hook:
 
     __module__ = "tenure.batch.hooks"
 
-    def __init__(self, task: TaskFunction[Any, Any] | str | Call[Any], /, **options: Unpack[RunOptions]) -> None:
+    def __init__(
+        self, task: TaskFunction[Any, Any] | ForeignTask | str | Call[Any], /, **options: Unpack[RunOptions]
+    ) -> None:
         check_options(options, RunOptions)
         self._task = task
         self._options = given(options)

@@ -140,8 +140,11 @@ class Job:
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
-            input = self.state.assignment.input
-            pause_for_input(self.attempt, error, is_from_code=not self.function or is_from_code(*input))
+            # After a pause, the input may be a repair by hand, which must not end the task.
+            number = int(self.start.attempt.rpartition("#")[2])
+            was_paused = number > (self.start.previous or {}).get("number", 0) + 1
+            may_wait = was_paused or not self.function or is_from_code(*self.state.assignment.input)
+            pause_for_input(self.attempt, error, is_from_code=may_wait)
             raise
 
     def _with_arguments(self) -> Callable[[], Any]:

@@ -6,11 +6,12 @@ from collections.abc import Mapping
 from typing import Any, TypedDict, Union
 
 from .._submission.describe import describe_hook as describe_hook
+from .._submission.foreign import ForeignTask, adapt
 from .._submission.on_failure import Hook as Hook
 from ..tasks import TaskFunction, flattened, task_of
 
 #: A hook, or only its function. Neither has a JSON form, so neither can be meant as the argument of a task.
-OnFailure = Union[Hook, TaskFunction[Any, Any]]
+OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 
 class _FailedTask(TypedDict, total=False):
@@ -49,7 +50,7 @@ class Failure(_FailedTask):
 def pop_hook(kind: object, kwargs: dict[str, Any]) -> object:
     """Remove ``on_failure`` from named arguments and return it, unless it is an argument of the function."""
     value, function = kwargs.get("on_failure"), task_of(flattened(kind, (), {})[0])
-    is_hook = isinstance(value, Hook) or task_of(value)
+    is_hook = isinstance(value, Hook) or task_of(value) or adapt(value)
     if not is_hook and function and function._parameters.takes_name("on_failure"):
         return None
     return kwargs.pop("on_failure", None)

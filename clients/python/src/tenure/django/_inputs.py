@@ -6,8 +6,12 @@ from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
-from .._forms.arguments import Parameters
+from .._base.text import json_text
+from .._forms.arguments import Parameters, is_from_code
 from .._forms.names import Names
+from .._forms.values import TAG, to_json
+from ..tasks import Call
+from ._interfaces import interface_of
 from ._results import envelope_in
 
 
@@ -20,9 +24,20 @@ class Inputs(Parameters):
 
     def decode(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
         args, kwargs = super().decode(payload, names)
-        if not envelope_in(args) and (reason := misfit(self._task, args, kwargs)):
+        if envelope_in(args):
+            return args, kwargs
+        if len(args) == 1 and not is_from_code(payload, names or {}) and self._names_arguments(args[0]):
+            args, kwargs = [], args[0]
+        if reason := misfit(self._task, args, kwargs):
             raise ValueError(reason)
         return args, kwargs
+
+    def _names_arguments(self, value: Any) -> bool:
+        """Return true for an object whose keys are all parameters, or that cannot be the only argument."""
+        if not isinstance(value, dict) or not value:
+            return False
+        parameters = _parameters_of(self._task.func)._signature.parameters
+        return value.keys() <= parameters.keys() or misfit(self._task, [value], {}) is not None
 
     def _unmarked(self, value: Any) -> list[Any]:
         if envelope_in([value]):
@@ -38,6 +53,15 @@ def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | N
     except TypeError as error:
         return str(error)
     return None
+
+
+def bare_input(call: Call[Any]) -> str:
+    """Return the input for a call of a task, in the form that has only one meaning."""
+    task: Any = call.kind
+    if reason := misfit(task, call.args, call.kwargs):
+        raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
+    args, kwargs = to_json(interface_of(task).plain([call.args, dict(call.kwargs)]))
+    return json_text({TAG: "call", "args": args, "kwargs": kwargs})
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:

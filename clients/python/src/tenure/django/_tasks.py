@@ -18,18 +18,18 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.utils import timezone
-from django.utils.module_loading import autodiscover_modules
+from django.utils.module_loading import autodiscover_modules, import_string
 
 from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
-from .._forms.arguments import encode
 from .._forms.values import dumps
+from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
 from ..errors import Mistake
 from ..steps.errors import Suspended, pause_for_input
-from ..tasks import Call, TaskFunction
-from ._inputs import Inputs, bare_call, misfit
+from ..tasks import TaskFunction
+from ._inputs import Inputs, bare_call, bare_input, misfit
 from ._interfaces import INTERFACES, interface_of
 from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, update
 from ._settings import configured
@@ -68,10 +68,12 @@ def _is_task(value: object) -> bool:
 
 
 def discover() -> None:
-    """Import the module ``tasks`` of each app, and the URLs with their views, and declare all tasks that exist."""
+    """Import the module ``tasks`` of each app, the URLs with their views and the hooks, and declare all tasks."""
     autodiscover_modules("tasks")
     if urls := getattr(settings, "ROOT_URLCONF", None):
         import_module(urls)
+    for options in configured().OPTIONS.values():
+        _with_imported_hook(options)
     # The backend declares its own tasks. Those of other backends can come to it with `using(backend=…)`.
     for module in list(sys.modules.values()):
         # `isinstance` would make a lazy module load itself.
@@ -105,18 +107,20 @@ def options_of(task: Any) -> dict[str, Any]:
     return {name: value for name, value in own.items() if value}
 
 
-def resolve(call: Call[Any]) -> tuple[dict[str, Any], Mapping[str, Any]] | None:
-    """Return the fields and the options for a Django task that a client is given, as for a schedule."""
-    task: Any = call.kind
+def adapt(task: Any) -> Adapted | None:
+    """Declare a Django task that a client is given, as for a schedule. Returns ``None`` for any other value."""
     if not _is_task(task):
         return None
     declare(task)
     refuse_replaced(task)
-    if reason := misfit(task, call.args, call.kwargs):
-        raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
-    function, plain = function_of(task.module_path), interface_of(task).plain
-    new = {"kind": function.kind, "payload_text": encode(plain(call.args), plain(dict(call.kwargs)))}
-    return new, {**function._options(), **options_of(task)}
+    function = function_of(task.module_path)
+    return Adapted(function, {**function._options(), **options_of(task)}, bare_input, settings.TIME_ZONE)
+
+
+def _with_imported_hook(options: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return options of the settings, with the task for an import path in ``on_failure``."""
+    hook = options.get("on_failure")
+    return {**options, "on_failure": import_string(hook)} if isinstance(hook, str) else options
 
 
 @cache
@@ -154,7 +158,9 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
         return output
 
     chosen = run_async if inspect.iscoroutinefunction(task.func) else run
-    function = TaskFunction(chosen, name=configured().PREFIX + path, **configured().options_of(path))
+    function = TaskFunction(
+        chosen, name=configured().PREFIX + path, **_with_imported_hook(configured().options_of(path))
+    )
     function._parameters = Inputs(task)
     function._shown_call, function._shown_result = bare_call, lambda output: split_output(output)[1]
     return function

@@ -6,14 +6,17 @@ from typing import Any
 
 from django.apps import AppConfig
 from django.conf import global_settings, settings
+from django.core import checks
 
-from .._submission.describe import RESOLVERS
+from .._submission.foreign import ADAPTERS
 from . import _connections  # noqa: F401 (Its hooks surround those that the project adds later.)
+from ._checks import check_options
 from ._interfaces import INTERFACES
 from ._settings import configured
-from ._tasks import resolve
+from ._tasks import adapt
 
-RESOLVERS.append(resolve)
+ADAPTERS.append(adapt)
+checks.register(check_options)
 
 
 class TenureConfig(AppConfig):

@@ -6,6 +6,7 @@ random, and is part of the once key of the task.
 
 from __future__ import annotations
 
+import logging
 import re
 import uuid
 from collections import deque
@@ -67,7 +68,8 @@ class TenureBackend(_Base):
         self.validate_task(task)
         refuse_replaced(task)
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
-        if misfit(task, args, kwargs):
+        if reason := misfit(task, args, kwargs):
+            logging.getLogger("tenure").warning("the arguments do not fit `%s`: %s", task.module_path, reason)
             envelope["is_mistaken"] = True
         result, call = new_result(task, envelope), function_of(task.module_path).with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}

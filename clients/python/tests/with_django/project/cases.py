@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from datetime import timedelta
 from unittest import mock
 
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase, override_settings
@@ -53,6 +54,13 @@ def finished(result):
         time.sleep(0.02)
         result.refresh()
     return result
+
+
+def until(condition):
+    end = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.02)
 
 
 class WithoutCluster(TestCase):
@@ -99,6 +107,23 @@ class WithoutCluster(TestCase):
             self.assertWarnsRegex(RuntimeWarning, "a test gives work", real.submit, tasks.note, 1)
             with override_settings(TENURE={"IMMEDIATE": False}):
                 tenure.Client().submit(tasks.note, 1)
+
+    def test_a_pattern_without_a_task_and_a_missing_hook_get_warnings(self):
+        [warning] = checks.run_checks()
+        self.assertIn("'*.misspelt'", warning.msg)
+        with override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.missing"}}}):
+            self.assertEqual([one.id for one in checks.run_checks()], ["tenure.W002"])
+
+    def test_arguments_that_do_not_fit_get_a_warning(self):
+        with self.assertLogs("tenure", "WARNING") as logs:
+            tasks.divide.enqueue(2, 1, typo=1)
+        self.assertIn("typo", logs.output[0])
+
+    @override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.echo"}}})
+    def test_a_failure_hook_runs(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            tasks.divide.enqueue(1, 0)
+        self.assertIn("ZeroDivisionError", tasks.seen[-1]["error"])
 
     def test_a_wait_is_no_attempt(self):
         events = ["assigned", "assigned", "failed", "assigned", "assigned"]
@@ -301,6 +326,36 @@ class WithCluster(TransactionTestCase):
         self.assertEqual((result.is_finished, result.errors), (False, []))
         task.resume(input=tenure.Call(tasks.divide, (6, 3)))
         self.assertEqual((finished(result).return_value, result.attempts), (2, 1))
+
+    def test_a_paused_task_takes_named_arguments_and_outlasts_wrong_ones(self):
+        with mock.patch("tenure.django.backend.misfit", return_value=None):
+            result = tasks.divide.enqueue(6)
+        task = tenure.django.task_of(result)
+        for input in ({"a": 6, "typo": 3}, 6, {"b": 3, "a": 6}):
+            until(lambda: (status := task.status()).get("pause") or status["is_final"])
+            task.resume(input=input)
+        self.assertEqual(finished(result).return_value, 2)
+        self.assertEqual(self.cluster.submit(tasks.echo, {"args": 1}).result(60), [[{"args": 1}], {}])
+
+    @override_settings(TIME_ZONE="Asia/Tokyo")
+    def test_a_schedule_has_the_time_zone_of_the_project(self):
+        for tz, zone in ((None, "Asia/Tokyo"), ("UTC", "UTC")):
+            self.assertEqual(self.cluster.schedule("yearly", tasks.echo, cron="0 2 1 1 *", tz=tz).tz, zone)
+
+    def test_a_failure_hook_is_a_task_or_its_path(self):
+        for hook in (tasks.echo, "shop.tasks.echo"):
+            tasks.seen.clear()
+            with override_settings(TENURE={"PREFIX": "team/", "OPTIONS": {"*": {"on_failure": hook}}}):
+                task = tenure.django.task_of(tasks.divide.enqueue(1, 0))
+                until(lambda: tasks.seen)
+            self.assertEqual(tasks.seen[0]["task"], task.id)
+
+    def test_a_client_reads_the_return_value(self):
+        id = tenure.django.task_of(tasks.divide.enqueue(6, 3)).id
+        self.assertEqual(self.cluster.result(id, 60, of=tasks.divide), 2)
+        for timeout in (None, 60):
+            self.assertEqual(asyncio.run(tenure.AsyncClient(self.cluster).result(id, timeout, of=tasks.divide)), 2)
+        self.assertRaises(tenure.Conflict, self.cluster.result, id, of=tasks.echo)
 
     def test_an_argument_that_no_code_takes_fails_the_task(self):
         self.assertIs(finished(tasks.divide.enqueue(6)).errors[0].exception_class, TypeError)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fnmatch
 import sys
 from argparse import ArgumentParser
 from typing import Any
@@ -12,8 +11,7 @@ from django.db import connections
 
 from ...._worker import command, modules
 from ..._script import Prepared, script_of
-from ..._settings import configured
-from ..._tasks import DECLARED, discover, known_queues, labels_of
+from ..._tasks import discover, known_queues, labels_of
 
 
 class Command(BaseCommand):
@@ -40,9 +38,6 @@ class Command(BaseCommand):
     def handle(self, *_: str, **options: Any) -> None:
         discover()
         connections.close_all()  # Only the children use the database.
-        for pattern in configured().OPTIONS:
-            if not fnmatch.filter(DECLARED, pattern):
-                self.stderr.write(f"warning: {pattern!r} in TENURE['OPTIONS'] matches no task of django.tasks")
         labels = labels_of(*options["queue"] or known_queues())
         options["label"] = [*labels.items(), *options["label"]]
         options["quiet"] |= options["verbosity"] == 0
