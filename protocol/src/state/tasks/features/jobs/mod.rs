@@ -21,6 +21,7 @@ mod queries;
 mod records;
 mod requests;
 mod retry;
+mod settings;
 mod source_line;
 mod upload;
 mod views;

@@ -1,4 +1,4 @@
-//! The creation of jobs, their settings, and the upload of their members.
+//! The creation of jobs, and the upload of their members.
 //!
 //! # Invariants
 //!
@@ -12,9 +12,7 @@ use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, 
 use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
 use crate::numbered::Numbered as _;
 use crate::sorting::CollectTree as _;
-use crate::state::bounds::{
-    MAX_BATCH, MAX_KEEP, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut,
-};
+use crate::state::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut};
 use crate::state::tasks::Tasks;
 use crate::state::tokens::Tokens;
 use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
@@ -35,7 +33,7 @@ pub(in crate::state) struct Allowance<'a> {
 
 impl Allowance<'_> {
     /// Returns the prefix of the narrowest team that could have set the hook among these changes of a job.
-    fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
+    pub(super) fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
         let hook = changes.iter().rev().find_map(JobSetting::hook)?;
         Some(self.tokens?.longest_prefix_for(&[job, &hook.task.spec.kind]).to_owned())
     }
@@ -75,24 +73,6 @@ impl Jobs {
         let Some(tasks) = new.tasks else { return Ok(()) };
         let expected = job.expected.unwrap_or(tasks.max(total));
         require(tasks == expected, RefusalCode::JOB_TOTAL, expected)
-    }
-
-    pub(super) fn configure(
-        &mut self,
-        id: JobId,
-        changes: &[JobSetting],
-        allowance: Allowance<'_>,
-    ) -> Result<(), Refused> {
-        let old = &self.records[&id];
-        let hook_prefix = allowance.hook_prefix(&old.name, changes).or_else(|| old.hook_prefix.clone());
-        let job = Job { settings: old.settings.clone().with(changes)?, hook_prefix, ..Job::clone(old) };
-        // A full cluster must still let a user slow a job down.
-        if job.settings.on_failure != old.settings.on_failure {
-            self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
-            self.edit(id, |status| status.failed_hook = None);
-        }
-        self.redefine(id, job);
-        Ok(())
     }
 
     pub(super) fn close(&mut self, id: JobId, total: u64) -> Result<(), Refused> {
@@ -217,23 +197,6 @@ impl Job {
         let key = if self.owner.is_some() { ChildKey::BYTES } else { 0 };
         // Each record has the name twice: as its job and as its tenant.
         members.saturating_mul(MEMBER_CHARGE + key + 2 * self.name.len() as u64).saturating_add(weights)
-    }
-}
-
-impl JobSettings {
-    /// Returns these settings after some changes, or refuses an invalid value.
-    fn with(mut self, changes: &[JobSetting]) -> Result<Self, Refused> {
-        for change in changes {
-            match change.clone() {
-                JobSetting::MaxRunning(most) => self.max_running = most,
-                JobSetting::Keep(keep) => self.keep = keep,
-                JobSetting::MaxFailures(most) => self.max_failures = most,
-                JobSetting::OnFailure(hook) => self.on_failure = hook,
-            }
-        }
-        self.on_failure.iter().try_for_each(|hook| hook.check())?;
-        let is_valid = self.max_running != Some(0) && self.max_failures != Some(0) && self.keep <= Some(MAX_KEEP);
-        require(is_valid, RefusalCode::JOB_SETTING, 0).map(|()| self)
     }
 }
 
