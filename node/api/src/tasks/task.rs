@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod events;
+mod logs;
 mod status;
 mod submission;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::cancellation::*;
 pub use self::events::*;
+pub use self::logs::*;
 pub use self::status::*;
 pub use self::submission::*;
 use crate::diagnostic::Diagnostic;
@@ -132,20 +134,6 @@ query! {
     /// The query of [`GET`].
     TaskQuery {
         /// The time to wait for the end of the task, at most a minute.
-        wait: Option<Duration>,
-    }
-}
-
-query! {
-    /// The query of [`LOGS`].
-    LogsQuery {
-        /// The number of the attempt. The default is the last one.
-        attempt: Option<u32>,
-        /// The position in the output at which to begin, in bytes.
-        offset: Option<u64>,
-        /// The answer continues until the attempt has ended.
-        follow: bool,
-        /// Only the next part, as soon as there is any. `X-Last` says that nothing follows.
         wait: Option<Duration>,
     }
 }
