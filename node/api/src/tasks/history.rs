@@ -52,6 +52,12 @@ query! {
         before: Option<u64>,
         /// The maximum number of items.
         limit: Option<u32>,
+        /// Only tasks whose `input` contains this text. Not for the role `observer`.
+        command: Option<String>,
+        /// Only the children of this task's steps.
+        parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        roots: bool,
     }
 }
 
@@ -128,6 +134,12 @@ pub struct PastTask {
     /// The schedule that has submitted it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
+    /// The id of the task of whose step it is a child.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// True if its steps had children at its end.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_children: bool,
     /// The date of its submission (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub submitted_at: Option<String>,
@@ -227,6 +239,8 @@ impl From<task_history::PastTask> for PastTask {
             job,
             number,
             schedule: task.schedule,
+            parent: task.parent.map(|parent| parent.to_string()),
+            has_children: task.has_children,
             submitted_at: task.submitted.and_then(date_text),
             started_at: task.started.and_then(date_text),
             ended_at: task.ended.and_then(date_text),

@@ -46,7 +46,7 @@ endpoints! {
     /// List tasks, oldest first.
     LIST: Endpoint<(), TasksQuery, Tasks> = GET "/v1/tasks", "listTasks" {
         .order(&["after", "limit", "newest", "before", "state", "kind", "since", "dead", "ended", "wait"])
-        .status(200, "A page of tasks.")
+        .status(200, "A page of tasks. With conditions, it may be short or empty, and still have a successor.")
         .answer::<EndedTasks>(200, "With `ended`: the tasks that have ended.")
     };
 
@@ -111,6 +111,16 @@ query! {
         held: bool,
         /// Only the task with this once key. It cannot be combined with other conditions.
         once_key: Option<String>,
+        /// Only tasks of this job.
+        job: Option<String>,
+        /// Only runs of this schedule.
+        schedule: Option<String>,
+        /// Only tasks whose `summary` contains this text. Not for the role `observer`.
+        command: Option<String>,
+        /// Only the children of this task's steps.
+        parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        roots: bool,
     }
     ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since"] } else { &["wait"] }
 }

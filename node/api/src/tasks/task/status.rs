@@ -33,7 +33,7 @@ pub struct Task {
     /// For a replay, the once key with which its work was submitted. Shown with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_key: Option<String>,
-    /// The once key of its work, if a user has chosen one. Shown with `options`, and in lists of dead tasks.
+    /// The once key of its work, if a user has chosen one. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The tasks for which it still waited when it died. Shown with `options`.
@@ -92,7 +92,7 @@ pub struct Task {
     /// The id of the oldest task for which the present attempt has waited for some seconds. Not in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaits: Option<String>,
-    /// The number of its steps, if it has any. Shown with `options`, `waits_for`, `pause` and `is_closing`.
+    /// The number of its steps, if it has any. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_count: Option<u32>,
     /// The step until whose end the pending task sleeps.
@@ -116,7 +116,10 @@ pub struct Task {
     /// True if it is the child of a step. Only a replay of its parent runs it again. Not after a `wait`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_child: bool,
-    /// The id of the task that has submitted it. Shown with `options`.
+    /// True if its steps have children. Shown in lists, and with `options`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_children: bool,
+    /// The id of the task that has submitted it. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// The worker's warning about the output of a task that is done, for example that its end may be missing.
@@ -132,16 +135,16 @@ pub struct Task {
     /// True if a client has saved its output, whose files may therefore give way. Only among the tasks of a job.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_delivered: bool,
-    /// The schedule that has submitted the task. Shown with `options`.
+    /// The schedule that has submitted the task. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The job of the task. Shown with `options`, and in the list of the job's tasks.
+    /// The job of the task. Shown with `options`, and in lists, except for the child of a step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
     /// The number of the task in its job, counted from 1. Shown with `job`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// The beginning of the command or the input. Only in the list of a job's tasks, and not for observers.
+    /// The beginning of the command or the input. Shown in lists and with `options`, but not to observers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub summary: Option<String>,
     /// The whole input. Only in the list of a job's tasks, with `inputs`.

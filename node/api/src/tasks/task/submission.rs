@@ -6,7 +6,7 @@ use std::ops::Not;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::types::{Jitter, Schema};
+use crate::types::{Jitter, Schema, TaskState};
 
 /// A task to record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -149,7 +149,10 @@ pub struct Recorded {
     /// the result of that task does not answer this request. It is `(hidden)` if the token may not see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// A warning, if the task was recorded earlier with another kind or payload.
+    /// The state of the earlier task, if `kind` names its kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<TaskState>,
+    /// A warning, if the earlier task has another kind or payload, or has ended without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
@@ -177,7 +180,10 @@ pub struct RecordedTask {
     /// The kind of the earlier task, as in the answer to a single submission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// A warning, if the task was recorded earlier with another kind.
+    /// The state of the earlier task, if `kind` names its kind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<TaskState>,
+    /// A warning, if the earlier task has another kind, or has ended without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
