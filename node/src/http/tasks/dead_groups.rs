@@ -10,6 +10,7 @@ use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
 use protocol::state::{TaskPart, TaskState, TaskView};
+use protocol::text::plain;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::dead_tasks::{DeadTasks, find};
@@ -80,8 +81,9 @@ impl Groups {
     }
 }
 
+/// Returns the beginning of an error as plain text.
 pub(super) fn shortened(error: &str) -> String {
-    error.chars().take(ERROR_MAX).collect()
+    plain(error).chars().take(ERROR_MAX).collect()
 }
 
 /// The number of tasks that one query reads.

@@ -1,10 +1,12 @@
 //! Patterns of errors: the words that tasks share if they fail for the same reason with different inputs.
 
-/// Returns an error with `…` in the place of its quoted texts, paths, addresses, numbers and ids.
+use protocol::text::plain;
+
+/// Returns an error as plain text, with `…` in the place of its quoted texts, paths, addresses, numbers and ids.
 ///
 /// A number that tells the reason stays, as in `exit code 2` or `HTTP 503`.
 pub(super) fn pattern_of(error: &str) -> String {
-    let unquoted = without_quoted(error);
+    let unquoted = without_quoted(&plain(error));
     let mut previous = "";
     let words = unquoted.split_whitespace().map(|word| {
         let core = word.trim_matches(|sign: char| "()[]{}<>,:;.!?".contains(sign));
@@ -63,6 +65,7 @@ mod tests {
             ("urllib3.HTTPError: 503 for https://shop.test/a", "urllib3.HTTPError: 503 for …"),
             ("row 17 of order 9f3a-77 is empty.", "row … of order … is empty."),
             ("no mail to ada@shop (\"full\")", "no mail to … (…)"),
+            ("\x1b[1;31mno space left\x1b[0m", "no space left"),
             ("a lone ' stays", "a lone ' stays"),
         ] {
             assert_eq!(pattern_of(error), pattern);

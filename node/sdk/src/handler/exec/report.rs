@@ -2,6 +2,7 @@
 
 use api::types::{Encoded, Encoding, coded, decoded, encoded};
 use bytes::Bytes;
+use protocol::text::plain;
 use serde::{Deserialize, Serialize};
 
 use super::{Cut, Usage};
@@ -60,14 +61,14 @@ impl Report {
         if text.len() <= limit { text.into() } else { output(coded).into() }
     }
 
-    /// Returns a description of the failure, with the last line of stderr.
+    /// Returns a description of the failure, with the last line of stderr as plain text.
     pub(super) fn failure(&self) -> String {
         let how = match (self.exit_code, self.signal) {
             (Some(code), _) => format!("exit code {code}"),
             (None, Some(signal)) => format!("killed by signal {signal}"),
             (None, None) => "ended".to_owned(),
         };
-        match String::from_utf8_lossy(&self.stderr).trim_end().lines().last() {
+        match plain(&String::from_utf8_lossy(&self.stderr)).trim_end().lines().last() {
             Some(line) => format!("{how}: {line}"),
             None => how,
         }
@@ -104,6 +105,13 @@ mod tests {
     use super::*;
     use crate::handler::exec::tests::{run, shell};
     use crate::handler::exec::written::STDOUT_MAX;
+
+    #[test]
+    fn a_failure_has_the_last_visible_line() {
+        let stderr = b"copying\n10 %\r\x1b[1;31mno space left\n\x1b[0m".to_vec();
+        let report = Report { exit_code: Some(3), stderr, ..Report::default() };
+        assert_eq!(report.failure(), "exit code 3: no space left");
+    }
 
     #[tokio::test]
     async fn output_that_is_longer_as_text_than_as_base64_fits() {

@@ -11,6 +11,7 @@ use api::types::base64;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use protocol::state::{FailureNotice, Query, TaskDefinition, TaskDetails, TaskPart, TaskState};
+use protocol::text::plain;
 use serde::{Deserialize, Serialize};
 
 use crate::client::ClientInternals as _;
@@ -92,7 +93,7 @@ impl Failure {
             (.., Some(kind)) => format!("task {id} ({kind}{key}) failed"),
             _ => format!("task {id} failed"),
         };
-        let why = if is_lost { "the task was lost with its worker" } else { error.as_str() };
+        let why = plain(if is_lost { "the task was lost with its worker" } else { error.as_str() }).into_owned();
         // A line break in the subject of a mail would begin another header.
         let text = if why.is_empty() { what } else { format!("{what}: {why}") }.replace(char::is_control, " ");
         Self { text, schedule, job, task, error, is_lost, failed, total, has_no_worker, kind, ..Self::default() }
@@ -228,6 +229,12 @@ mod tests {
             dead.spec.once_key = Some(key.into());
             assert_eq!(Failure::of(&notice, Some(&dead)).text, format!("task t3 ({shown}) failed"));
         }
+    }
+
+    #[test]
+    fn the_text_has_no_colours() {
+        let failure = Failure::of(&notice("OSError: \x1b[1;31mno space left\x1b[0m"), None);
+        assert_eq!(failure.text, "schedule nightly failed: OSError: no space left");
     }
 
     #[test]
