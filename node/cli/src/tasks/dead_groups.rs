@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::tasks::dead_groups;
 use api::types::{DeadGroup, DeadGroupsQuery, TaskState};
 use protocol::sorting::OrderBy as _;
@@ -13,12 +13,20 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::states;
 use crate::tasks::task_list::Filter;
+use crate::tasks::task_list::since::Since;
 use crate::tasks::task_name::TaskName;
 
 /// Prints the largest groups. With `-o name`, prints the ids of their tasks.
 pub(super) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let Filter { state, kind, since, after, limit, .. } = filter;
+    let since = match since {
+        Some(Since::Date(_)) => {
+            return Err(Diagnostic::new(Code::Usage, "with --by-error, --since takes only a duration, such as 12h"));
+        }
+        Some(Since::Span(span)) => Some(span),
+        None => None,
+    };
     let after = TaskName::optional_id(after.as_ref(), &cluster).await?;
     let mut query = DeadGroupsQuery { kind, since, after: after.map(|task| task.to_string()) };
     let mut parts = Vec::new();

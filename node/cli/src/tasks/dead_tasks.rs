@@ -1,7 +1,6 @@
 //! `tenure task dead`: lists dead tasks, submits them again, or removes their records.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
@@ -15,11 +14,10 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::options::changes::Changes;
-use crate::tasks::steps;
 use crate::tasks::task::{Conditions, get};
-use crate::tasks::task_list::{Filter, Selection, list};
+use crate::tasks::task_list::{self, Selection};
 use crate::tasks::task_name::TaskName;
-use crate::tasks::{dead_groups, states};
+use crate::tasks::{dead_groups, steps};
 
 /// The verbs under `task dead`.
 #[derive(Debug, clap::Subcommand)]
@@ -49,27 +47,12 @@ pub enum Verb {
 
 /// Conditions for the dead tasks to list.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("state", |flag| flag.help("Only tasks in this state: failed, lost")))]
 pub struct Listed {
-    /// Only tasks in this state: failed, lost
-    #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
-    state: Vec<TaskState>,
-    /// Only tasks of this kind
-    #[arg(long)]
-    kind: Option<String>,
-    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    since: Option<Duration>,
-    /// Only tasks submitted before this one
-    #[arg(long, value_name = "TASK")]
-    before: Option<TaskName>,
-    /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_name = "TASK", conflicts_with = "before")]
-    after: Option<TaskName>,
-    /// Maximum number of tasks or groups to list
-    #[arg(long, default_value_t = 100)]
-    limit: u32,
+    #[command(flatten)]
+    list: task_list::Args,
     /// Print one line for all tasks of a kind whose errors differ only in numbers, paths and quoted texts
-    #[arg(long, conflicts_with = "before")]
+    #[arg(long, conflicts_with_all = ["before", "job", "schedule", "parent", "command", "key"])]
     by_error: bool,
 }
 
@@ -106,10 +89,8 @@ pub struct Chosen {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Ls(Listed { state, kind, since, before, after, limit, by_error }) => {
-            let filter = Filter { state, kind, since, before, after, limit, selection: Selection::Dead };
-            if by_error { dead_groups::list(filter, frame).await? } else { list(filter, frame).await? }
-        }
+        Verb::Ls(Listed { list, by_error: true }) => dead_groups::list(list.filter, frame).await?,
+        Verb::Ls(Listed { list, by_error: false }) => task_list::list(Selection::Dead, list, frame).await?,
         Verb::Show { task } => get(&task, frame).await?,
         Verb::Replay(args) => replay(args, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,

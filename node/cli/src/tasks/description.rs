@@ -68,11 +68,14 @@ pub(super) fn with_input(task: &Document<Task>, input: Option<&TaskInput>) -> se
     json
 }
 
-/// Prints the headers, and the input line by line. Only the format `wide` prints all of a long input.
-pub(super) fn print_input(input: &TaskInput, output: &Output) {
+pub(super) fn print_headers(input: &TaskInput, output: &Output) {
     for (name, value) in &input.headers {
         output.line(escaping::line(&format!("  header: {name}={value}")));
     }
+}
+
+/// Prints the input line by line. Only the format `wide` prints all of a long input.
+pub(super) fn print_input(input: &TaskInput, output: &Output) {
     let Some(text) = input.input.as_deref().filter(|text| !text.is_empty()) else { return };
     let is_binary = input.input_encoding == Some(Encoding::Base64);
     output.line(output.paint(Paint::Dim, if is_binary { "input (base64)" } else { "input" }));

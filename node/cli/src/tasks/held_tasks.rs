@@ -10,7 +10,8 @@ use protocol::TaskId;
 
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::tasks::task_list::{Filter, Selection, list};
+use crate::tasks::task_list::origin::Origin;
+use crate::tasks::task_list::{Args, Filter, Selection, list};
 use crate::tasks::task_name::TaskName;
 
 /// The verbs under `task held`.
@@ -22,6 +23,11 @@ pub enum Verb {
         /// Only tasks of this kind
         #[arg(long)]
         kind: Option<String>,
+        #[command(flatten)]
+        origin: Origin,
+        /// Only tasks with this text in the first 256 bytes of their command or input
+        #[arg(long, value_name = "TEXT")]
+        command: Option<String>,
         /// Only tasks submitted after this one
         #[arg(long, value_name = "TASK")]
         after: Option<TaskName>,
@@ -55,9 +61,10 @@ pub struct Chosen {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
-        Verb::Ls { kind, after, limit } => {
-            let (after, selection) = (Some(after.unwrap_or(TaskName::Id(TaskId(0)))), Selection::Held);
-            list(Filter { state: Vec::new(), kind, since: None, before: None, after, limit, selection }, frame).await
+        Verb::Ls { kind, origin, command, after, limit } => {
+            let after = after.or(Some(TaskName::Id(TaskId(0))));
+            let filter = Filter { kind, command, after, limit, ..Filter::default() };
+            list(Selection::Held, Args { origin, filter }, frame).await
         }
         Verb::Release(chosen) => decide(held_tasks::RELEASE, "released", chosen, frame).await,
         Verb::Drop(chosen) => decide(held_tasks::DROP, "dropped", chosen, frame).await,

@@ -17,6 +17,9 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::tasks::states;
+use crate::tasks::task_list::command_cell;
+use crate::tasks::task_list::origin::{self, Origin};
+use crate::tasks::task_name::TaskName;
 
 /// Conditions for ended tasks.
 #[derive(Debug, clap::Args)]
@@ -24,12 +27,11 @@ pub struct Search {
     /// Only tasks that were submitted with this once key, and their replays
     #[arg(long, value_parser = parse::name)]
     key: Option<String>,
-    /// Only tasks of this job
-    #[arg(long, value_name = "NAME")]
-    job: Option<String>,
-    /// Only runs of this schedule
-    #[arg(long, value_name = "NAME")]
-    schedule: Option<String>,
+    #[command(flatten)]
+    origin: Origin,
+    /// Only tasks with this text in the first 256 bytes of their command or input
+    #[arg(long, value_name = "TEXT")]
+    command: Option<String>,
     /// Only tasks of this kind
     #[arg(long)]
     kind: Option<String>,
@@ -60,12 +62,19 @@ struct Coverage {
 
 pub(super) async fn list(search: Search, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output, limit) = (frame.cluster()?, &frame.output, search.limit);
-    let columns = if output.format() == Format::Wide { COLUMNS } else { &COLUMNS[..COLUMNS.len() - 3] };
-    let mut list = output.list("tasks", columns);
-    let print = |tasks: Vec<Document<PastTask>>| {
-        list.page(&tasks, |task| &task.id, |task| row(task, output).into_iter().take(columns.len()).collect());
+    let is_wide = output.format() == Format::Wide;
+    let further: &[&str] = if is_wide { &["WORKER", "INPUT", "KEY"] } else { &["COMMAND"] };
+    let columns = [COLUMNS, further].concat();
+    let mut list = output.list("tasks", &columns);
+    let cells = |task: &Document<PastTask>| {
+        let mut cells = Vec::from(row(task, output));
+        cells.extend(is_wide.then(|| or_dash(task.worker.as_ref())));
+        cells.push(command_cell(task.input.as_deref(), output));
+        cells.extend(is_wide.then(|| or_dash(task.key.as_ref())));
+        cells
     };
-    let coverage = read(&cluster, search.into_query(), limit, print).await?;
+    let print = |tasks: Vec<Document<PastTask>>| list.page(&tasks, |task| &task.id, cells);
+    let coverage = read(&cluster, search.into_query(&cluster).await?, limit, print).await?;
     list.end(json!({ "node": coverage.node, "gaps": coverage.gaps, "next": coverage.next }));
     if output.format() != Format::Json {
         coverage.gaps_in_words().for_each(|gap| output.warning(&gap));
@@ -120,7 +129,7 @@ pub(super) async fn show_runs(cluster: &Cluster, schedule: &str, output: &Output
     let Some((runs, coverage)) = last_runs(cluster, schedule, output).await else { return };
     if !runs.is_empty() {
         let cells = |run: &Document<PastTask>| {
-            let [id, _, _, state, ended, duration, exit, error, ..] = row(run, output);
+            let [id, _, _, state, ended, duration, exit, error] = row(run, output);
             vec![id, state, ended, duration, exit, error]
         };
         output.line("");
@@ -167,11 +176,14 @@ async fn read(
 }
 
 impl Search {
-    fn into_query(self) -> TaskHistoryQuery {
-        let Self { key, job, schedule, kind, state, since, until, before, .. } = self;
+    async fn into_query(self, cluster: &Cluster) -> Result<TaskHistoryQuery, Diagnostic> {
+        let Self { key, origin: Origin { job, schedule, parent }, command, kind, state, since, until, before, .. } =
+            self;
+        let parent = TaskName::optional_id(parent.as_ref(), cluster).await?;
         let state = (!state.is_empty()).then(|| Vec::from_iter(state.iter().map(states::word)).join(","));
         let (since, until) = (since.and_then(parse::date_text), until.and_then(parse::date_text));
-        TaskHistoryQuery { key, job, schedule, kind, state, since, until, before, ..TaskHistoryQuery::default() }
+        let rest = TaskHistoryQuery::default();
+        Ok(TaskHistoryQuery { key, job, schedule, parent, command, kind, state, since, until, before, ..rest })
     }
 }
 
@@ -197,7 +209,8 @@ fn describe(task: &PastTask, output: &Output) {
         task.started_at.as_ref().map(|date| format!("{date}  {started}")),
         task.ended_at.as_ref().map(|date| format!("{date}  {}{after}", task.state)),
         task.message.clone(),
-        origin(task).map(|origin| format!("it is from the {origin}")),
+        origin_of(task)
+            .map(|origin| format!("it is {} {origin}", if task.parent.is_some() { "a" } else { "from the" })),
         task.key.as_ref().map(|key| format!("its work has the once key {key}")),
         Some("its record has expired; the history has no result".to_owned()),
     ];
@@ -214,21 +227,17 @@ fn row(task: &PastTask, output: &Output) -> [String; COLUMNS.len()] {
     [
         task.id.clone(),
         task.kind.clone(),
-        or_dash(origin(task)),
+        or_dash(origin_of(task)),
         states::painted(&task.state, output),
         or_dash(task.ended_at.as_deref().map(local)),
         or_dash(task.duration_ms.map(times::rounded)),
         or_dash(task.exit_code),
         or_dash(error_cell(task)),
-        or_dash(task.worker.as_ref()),
-        or_dash(task.input.as_ref()),
-        or_dash(task.key.as_ref()),
     ]
 }
 
-fn origin(task: &PastTask) -> Option<String> {
-    let job = task.job.as_ref().zip(task.number).map(|(job, number)| format!("job {job}#{number}"));
-    job.or_else(|| task.schedule.as_ref().map(|name| format!("schedule {name}")))
+fn origin_of(task: &PastTask) -> Option<String> {
+    origin::text(task.parent.as_deref(), task.job.as_deref().zip(task.number), task.schedule.as_deref())
 }
 
 /// Returns the end of stderr for a command that has exited. Otherwise the message says more, for example of a timeout.
@@ -250,9 +259,8 @@ fn unreadable(error: &Diagnostic) -> String {
     format!("the task history cannot be read: {}", error.message)
 }
 
-/// The columns. Only the format `wide` has the last three.
-const COLUMNS: &[&str] =
-    &["TASK", "KIND", "FROM", "STATE", "ENDED", "DURATION", "EXIT", "ERROR", "WORKER", "INPUT", "KEY"];
+/// The columns with which the list begins in each format.
+const COLUMNS: &[&str] = &["TASK", "KIND", "FROM", "STATE", "ENDED", "DURATION", "EXIT", "ERROR"];
 
 const RUN_COLUMNS: &[&str] = &["RUN", "STATE", "ENDED", "DURATION", "EXIT", "ERROR"];
 

@@ -306,6 +306,11 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
                 output.line(format!("  it is kept until {date}, unless room is short"));
             }
             print_usage(task, output);
+            if let Some(input) = input {
+                description::print_headers(input, output);
+            } else if let Some(command) = task.summary.as_ref().filter(|_| task.kind == exec::KIND) {
+                output.line(format!("  command: {command}"));
+            }
             timeline::lines(&task.id, steps, output).iter().for_each(|line| output.line(line));
             if let Some(input) = input {
                 description::print_input(input, output);

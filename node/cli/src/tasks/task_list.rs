@@ -1,97 +1,119 @@
-//! `tenure task ls`: lists tasks with their ages and durations.
+//! `tenure task ls` and `tenure ps`: list tasks with their ages, commands and origins.
+
+mod filter;
+pub(super) mod origin;
+pub(super) mod since;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
-use api::parse;
 use api::tasks::task;
 use api::text::truncated;
-use api::types::{Document, Task, TaskState, TasksQuery};
+use api::types::{Document, Task, TaskState};
 use futures_util::future::try_join_all;
-use protocol::TaskId;
 use serde_json::json;
 
+pub use self::filter::Filter;
+use self::origin::Origin;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::times;
-use crate::shell::value::quoted;
 use crate::tasks::ages::Now;
 use crate::tasks::steps::standing;
-use crate::tasks::task_name::TaskName;
 use crate::tasks::{description, states};
 
-/// Conditions for the tasks to list.
+/// Flags of `task ls`.
 #[derive(Debug, clap::Args)]
-pub struct Filter {
-    /// Only tasks in one of these states: waiting, running, done, failed, cancelled, lost
-    #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
-    pub(crate) state: Vec<TaskState>,
-    /// Only tasks of this kind
-    #[arg(long)]
-    pub(crate) kind: Option<String>,
-    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    pub(crate) since: Option<Duration>,
-    /// Only tasks submitted before this one
-    #[arg(long, value_name = "TASK")]
-    pub(crate) before: Option<TaskName>,
-    /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_name = "TASK", conflicts_with = "before")]
-    pub(crate) after: Option<TaskName>,
-    /// Maximum number of tasks to list
-    #[arg(long, default_value_t = LIMIT)]
-    pub(crate) limit: u32,
-    #[arg(skip)]
-    pub(crate) selection: Selection,
+pub struct Args {
+    #[command(flatten)]
+    pub(super) origin: Origin,
+    #[command(flatten)]
+    pub(super) filter: Filter,
+}
+
+/// Flags of `ps`.
+#[derive(Debug, clap::Args)]
+pub struct PsArgs {
+    /// Also tasks that have ended
+    #[arg(short, long)]
+    all: bool,
+    #[command(flatten)]
+    list: Args,
+}
+
+impl From<PsArgs> for Args {
+    fn from(PsArgs { all, mut list }: PsArgs) -> Self {
+        if !all && list.filter.state.is_empty() && list.filter.key.is_none() {
+            list.filter.state = UNFINISHED.into();
+        }
+        list
+    }
 }
 
 /// The tasks that a command lists.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
-    #[default]
     All,
     Dead,
     Held,
 }
 
-pub(crate) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
+/// Lists the tasks of a job.
+pub(crate) async fn of_job(name: String, filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
+    list(Selection::All, Args { origin: Origin { job: Some(name), ..Origin::default() }, filter }, frame).await
+}
+
+pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
+    let (mut query, only) = filter.query(origin, &cluster).await?;
+    (query.dead, query.held) = (selection == Selection::Dead, selection == Selection::Held);
+    let (words, has_keys) = (filter.words(&query), query.dead);
     let is_wide = output.format() == Format::Wide;
-    let has_keys = filter.selection == Selection::Dead;
-    let columns =
-        Vec::from_iter(COLUMNS.into_iter().chain(is_wide.then_some("INPUT")).chain(has_keys.then_some("KEY")));
+    let is_table = is_wide || output.format() == Format::Table;
+    let further = [is_wide.then_some("INPUT"), Some("COMMAND"), Some("FROM"), has_keys.then_some("KEY")];
+    let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
-    let after = TaskName::optional_id(filter.after.as_ref(), &cluster).await?;
-    let before = TaskName::optional_id(filter.before.as_ref(), &cluster).await?;
-    let (mut pages, mut next) = (cluster.pages(task::LIST.rows(), filter.query(after, before), filter.limit), None);
-    while let Some(page) = pages.next().await? {
-        let is_table = matches!(output.format(), Format::Table | Format::Wide);
+    let (mut pages, mut next, mut is_empty) = (cluster.pages(task::LIST.rows(), query, filter.limit), None, true);
+    while let Some(mut page) = pages.next().await? {
+        page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));
+        page.tasks.retain(|task| filter.since.is_none_or(|since| since.admits(task)));
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
         let now = if lacks_dates { Now::with_cluster_time(&cluster).await } else { Now::local() };
         let inputs = if is_wide { inputs(&cluster, &page.tasks).await? } else { BTreeMap::new() };
-        list.page(
-            &page.tasks,
-            |task| &task.id,
-            |task| {
-                let key = has_keys.then(|| or_dash(task.key.as_ref()));
-                row(task, now, output).into_iter().chain(inputs.get(&task.id).cloned()).chain(key).collect()
-            },
-        );
+        let cells = |task: &Document<Task>| {
+            let mut cells = row(task, now, output);
+            cells.extend(inputs.get(&task.id).cloned());
+            cells.extend([command_cell(task.summary.as_deref(), output), or_dash(origin_of(task))]);
+            cells.extend(has_keys.then(|| or_dash(task.key.as_ref())));
+            cells
+        };
+        list.page(&page.tasks, |task| &task.id, cells);
+        is_empty &= page.tasks.is_empty();
+        if only.is_some() {
+            break;
+        }
         next = page.next;
     }
     list.end(json!({ "next": next }));
-    if let (Some(next), Format::Table | Format::Wide) = (next, output.format()) {
+    let may_have_expired = selection == Selection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
+    if let Some(next) = next.filter(|_| is_table) {
         let cursor = if filter.after.is_some() { "after" } else { "before" };
-        let verb = match filter.selection {
-            Selection::All => "ls",
-            Selection::Dead => "dead ls",
-            Selection::Held => "held ls",
-        };
-        output.note(format!("more: tenure task {verb} --{cursor} {next}{}", filter.words()));
+        output.note(format!("more: tenure task {} --{cursor} {next}{words}", selection.verb()));
+    } else if is_table && is_empty && may_have_expired && !words.is_empty() {
+        output.note(format!("tasks whose records have expired: tenure task history{words}"));
     }
     Ok(())
+}
+
+impl Selection {
+    fn verb(self) -> &'static str {
+        match self {
+            Self::All => "ls",
+            Self::Dead => "dead ls",
+            Self::Held => "held ls",
+        }
+    }
 }
 
 /// Returns the beginning of the input of each task, by its id.
@@ -125,32 +147,20 @@ fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
     ]
 }
 
-impl Filter {
-    fn query(&self, after: Option<TaskId>, before: Option<TaskId>) -> TasksQuery {
-        let Self { since, selection, .. } = *self;
-        let (dead, held) = (selection == Selection::Dead, selection == Selection::Held);
-        let (state, kind, newest) = (self.states(TaskState::as_str), self.kind.clone(), before.or(after).is_none());
-        TasksQuery { after, before, newest, state, kind, since, dead, held, ..TasksQuery::default() }
-    }
-
-    /// Returns the flags that the user has set, for the command that shows the next page.
-    fn words(&self) -> String {
-        let since = self.since.map(parse::duration_text);
-        let conditions = [("state", self.states(states::word)), ("kind", self.kind.clone()), ("since", since)];
-        let flags = conditions.into_iter().filter_map(|(name, value)| Some(format!(" --{name} {}", quoted(&value?))));
-        let mut words: String = flags.collect();
-        if self.limit != LIMIT {
-            words.push_str(&format!(" --limit {}", self.limit));
-        }
-        words
-    }
-
-    fn states(&self, word: fn(&TaskState) -> &str) -> Option<String> {
-        (!self.state.is_empty()).then(|| self.state.iter().map(word).collect::<Vec<_>>().join(","))
-    }
+/// Returns the text of the column COMMAND. The format `wide` has all that the node has sent.
+pub(super) fn command_cell(command: Option<&str>, output: &Output) -> String {
+    let max = if output.format() == Format::Wide { usize::MAX } else { COMMAND_MAX };
+    or_dash(command.filter(|command| !command.is_empty()).map(|command| truncated(command, max)))
 }
 
-/// The columns that all lists have.
+fn origin_of(task: &Task) -> Option<String> {
+    let parent = task.parent.as_deref().filter(|_| task.is_child);
+    origin::text(parent, task.job.as_deref().zip(task.number), task.schedule.as_deref())
+}
+
+const UNFINISHED: [TaskState; 2] = [TaskState::Pending, TaskState::Assigned];
+
+/// The columns with which all lists begin.
 const COLUMNS: [&str; 7] = ["TASK", "KIND", "STATE", "ATTEMPTS", "AGE", "DURATION", "DETAIL"];
 
 /// Maximum length of an error or another detail, in bytes.
@@ -159,26 +169,5 @@ const DETAIL_MAX: usize = 60;
 /// Maximum number of inputs that are read at the same time.
 const READS_AT_ONCE: usize = 8;
 
-/// Default number of tasks in a list.
-const LIMIT: u32 = 100;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_command_for_the_next_page_has_all_conditions() {
-        let filter = Filter {
-            state: vec![TaskState::Assigned, TaskState::Lost],
-            kind: Some("it's".into()),
-            since: Some(Duration::from_secs(60)),
-            before: None,
-            after: None,
-            limit: 7,
-            selection: Selection::All,
-        };
-        assert_eq!(filter.words(), r" --state running,lost --kind 'it'\''s' --since 1m --limit 7");
-        let request = task::LIST.request((), &filter.query(None, None));
-        assert_eq!(request.target(), "/v1/tasks?newest&state=assigned,lost&kind=it%27s&since=60000ms");
-    }
-}
+/// Maximum length of a command, in bytes.
+const COMMAND_MAX: usize = 50;

@@ -1,18 +1,17 @@
 //! `tenure task`: the verbs for tasks.
 
+pub mod cancel;
+
 use api::diagnostic::Diagnostic;
-use api::tasks::task;
-use api::types::CancelTask;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
 use crate::tasks::outputs::erase;
 use crate::tasks::steps::{resume, signals, timeline};
-use crate::tasks::task::{Purge, get, purge, show, wait};
-use crate::tasks::task_list::{Filter, list};
+use crate::tasks::task::{Purge, get, purge, wait};
+use crate::tasks::task_list::{self, Selection};
 use crate::tasks::task_name::TaskName;
-use crate::tasks::task_name::misses::Misses;
 use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 
 /// The verbs under `task`.
@@ -25,13 +24,14 @@ pub enum Verb {
     },
     /// List tasks, newest first
     ///
-    /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. `-o wide` adds the
-    /// input of tasks that are not done.
-    Ls(Filter),
+    /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. COMMAND is the
+    /// beginning of its command or input, and FROM its job, schedule or parent. `-o wide` adds the input of tasks that are
+    /// not done.
+    Ls(task_list::Args),
     /// List ended tasks of the last 30 days, the last end first
     ///
     /// The history has tasks whose records have expired, too. A warning names each period of which the cluster
-    /// lacks tasks. `-o wide` adds the worker, the beginning of the command or input, and the once key.
+    /// lacks tasks. `-o wide` adds the worker, more of the command or input, and the once key.
     History(past_tasks::Search),
     /// Print the output of a task, also while it runs
     ///
@@ -62,14 +62,7 @@ pub enum Verb {
     /// says why a task is paused.
     Resume(resume::Args),
     /// Cancel tasks that have not ended
-    Cancel {
-        /// The ids or once keys, in the order in which the tasks are cancelled
-        #[arg(required = true, value_name = "TASK")]
-        tasks: Vec<TaskName>,
-        /// Reason, which is shown with the task
-        #[arg(long, default_value = "cancelled by an operator")]
-        reason: String,
-    },
+    Cancel(cancel::Args),
     /// Submit dead tasks again; short for `tenure task dead replay`
     #[command(visible_alias = "retry")]
     Replay(dead_tasks::Replayed),
@@ -97,7 +90,7 @@ pub enum Verb {
 pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { task } => get(&task, frame).await?,
-        Verb::Ls(filter) => list(filter, frame).await?,
+        Verb::Ls(args) => task_list::list(Selection::All, args, frame).await?,
         Verb::History(search) => past_tasks::list(search, frame).await?,
         Verb::Logs(args) => {
             return tokio::select! {
@@ -115,7 +108,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Signal(args) => signals::signal(&args, frame).await?,
         Verb::Skip(args) => signals::skip(&args, frame).await?,
         Verb::Resume(args) => resume::run(&args, frame).await?,
-        Verb::Cancel { tasks, reason } => cancel(&tasks, &CancelTask { reason }, frame).await?,
+        Verb::Cancel(args) => cancel::run(args, frame).await?,
         Verb::Replay(args) => dead_tasks::replay(args, frame).await?,
         Verb::Purge(conditions) => purge(conditions, frame).await?,
         Verb::Erase { tasks } => return erase::tasks(&tasks, frame).await,
@@ -123,17 +116,4 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Dead(verb) => return dead_tasks::run(verb, frame).await,
     }
     Ok(Exit::OK)
-}
-
-/// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
-async fn cancel(tasks: &[TaskName], request: &CancelTask, frame: &Frame) -> Result<(), Diagnostic> {
-    let (cluster, mut misses) = (frame.cluster()?, Misses::default());
-    for task in tasks {
-        let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(&cluster).await?, request).await };
-        match cancelled.await {
-            Ok(cancelled) => show(&cancelled, None, &[], &frame.output),
-            Err(error) => misses.add(error, &frame.output)?,
-        }
-    }
-    misses.end()
 }

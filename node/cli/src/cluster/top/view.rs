@@ -172,7 +172,8 @@ impl View {
         let room = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
         let place = self.place();
         let skipped = place.map_or(0, |place| (place + 1).saturating_sub(room));
-        let tasks = output.table_lines(&["  TASK", "KIND", "NODE", "DURATION", "PROGRESS"], &self.tasks(place, output));
+        let columns = ["  TASK", "KIND", "NODE", "DURATION", "PROGRESS", "COMMAND"];
+        let tasks = output.table_lines(&columns, &self.tasks(place, output));
         lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(room)).cloned());
         if let Some(rows) = rows {
             lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
@@ -296,6 +297,7 @@ impl View {
                 short(&or_dash(task.label.as_ref().or(task.node.as_ref()))),
                 or_dash(time),
                 or_dash(task.progress.as_ref()),
+                or_dash(task.summary.as_ref()),
             ]
         };
         self.snapshot.running.iter().enumerate().map(row).collect()

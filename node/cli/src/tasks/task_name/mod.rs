@@ -10,6 +10,8 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::history::{self, WorkQuery};
+use api::tasks::{jobs, schedules};
+use api::text::quoted;
 use api::types::TaskState;
 use protocol::TaskId;
 
@@ -46,7 +48,8 @@ impl TaskName {
             if let Some(id) = found.id {
                 return Ok((parse::task(&id).map_err(|why| Diagnostic::new(Code::Internal, why))?, found.state));
             }
-            query.before = Some(found.next.ok_or_else(|| unknown(key))?);
+            let Some(next) = found.next else { return Err(Box::pin(unknown(key, cluster)).await) };
+            query.before = Some(next);
         }
     }
 
@@ -84,9 +87,20 @@ fn resembles_id(text: &str) -> bool {
         && text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_whitespace() || b"tT#,".contains(&byte))
 }
 
-fn unknown(key: &str) -> Diagnostic {
-    Diagnostic::new(Code::NotFound, format!("no task has the once key `{key}`"))
-        .hint("name a task by its id, such as t42, or by the key with which it was submitted")
+/// Returns the error for a key without a task. The user may have named a job or a schedule.
+async fn unknown(key: &str, cluster: &Cluster) -> Diagnostic {
+    let name = quoted(key);
+    let hint = if cluster.fetch(jobs::GET.at(key)).await.is_ok() {
+        format!("that is a job: try `tenure job get {name}`, `tenure job logs {name}` or `tenure job cancel {name}`")
+    } else if cluster.fetch(schedules::GET.at(key)).await.is_ok() {
+        format!(
+            "that is a schedule: try `tenure schedule get {name}` or `tenure schedule logs {name}`; \
+             `tenure cancel --schedule {name}` stops its runs, and `tenure schedule pause {name}` prevents new ones"
+        )
+    } else {
+        "name a task by its id, such as t42, or by the key with which it was submitted".to_owned()
+    };
+    Diagnostic::new(Code::NotFound, format!("no task has the once key `{key}`")).hint(hint)
 }
 
 /// The prefix that makes any text a key.

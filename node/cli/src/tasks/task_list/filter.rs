@@ -1,0 +1,119 @@
+//! The conditions of a list of tasks: as flags, as a query, and as the words of a further command.
+
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::parse;
+use api::text::quoted;
+use api::types::{TaskState, TasksQuery};
+use protocol::TaskId;
+
+use super::origin::Origin;
+use super::since::Since;
+use crate::tasks::states;
+use crate::tasks::task_name::TaskName;
+
+/// Conditions for the tasks to list.
+#[derive(Debug, Default, clap::Args)]
+pub struct Filter {
+    /// Only tasks in one of these states: waiting, running, done, failed, cancelled, lost
+    #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
+    pub(crate) state: Vec<TaskState>,
+    /// Only tasks of this kind
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
+    /// Only tasks with this text in the first 256 bytes of their command or input
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) command: Option<String>,
+    /// Only the newest task that was submitted with this once key, or its last replay
+    #[arg(long, value_parser = parse::name, conflicts_with_all = ["before", "after"])]
+    pub(crate) key: Option<String>,
+    /// Only tasks submitted since this time: 12h, 22:00 or "2026-12-24 02:00"; in a duration, the time without a master
+    /// does not count
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) since: Option<Since>,
+    /// Only tasks submitted before this one
+    #[arg(long, value_name = "TASK")]
+    pub(crate) before: Option<TaskName>,
+    /// Only tasks submitted after this one, oldest first; t0 lists all
+    #[arg(long, value_name = "TASK", conflicts_with = "before")]
+    pub(crate) after: Option<TaskName>,
+    /// Maximum number of rows
+    #[arg(long, default_value_t = LIMIT)]
+    pub(crate) limit: u32,
+}
+
+impl Filter {
+    /// Returns the query for the first page, and the task that the key means. That page begins at this task.
+    pub(super) async fn query(
+        &self,
+        origin: Origin,
+        cluster: &Cluster,
+    ) -> Result<(TasksQuery, Option<TaskId>), Diagnostic> {
+        let only = TaskName::optional_id(self.key.clone().map(TaskName::Key).as_ref(), cluster).await?;
+        let after = TaskName::optional_id(self.after.as_ref(), cluster).await?;
+        let after = after.or(only.map(|task| TaskId(task.0.saturating_sub(1))));
+        let before = TaskName::optional_id(self.before.as_ref(), cluster).await?;
+        let query = TasksQuery {
+            after,
+            before,
+            newest: before.or(after).is_none(),
+            parent: TaskName::optional_id(origin.parent.as_ref(), cluster).await?,
+            job: origin.job,
+            schedule: origin.schedule,
+            state: self.states(TaskState::as_str),
+            kind: self.kind.clone(),
+            command: self.command.clone(),
+            since: self.since.map(Since::span),
+            ..TasksQuery::default()
+        };
+        Ok((query, only))
+    }
+
+    /// Returns the flags that the user has set, without the position. `task history` has them, too.
+    pub(super) fn words(&self, query: &TasksQuery) -> String {
+        let flags = [
+            ("state", self.states(states::word)),
+            ("kind", self.kind.clone()),
+            ("command", self.command.clone()),
+            ("key", self.key.clone()),
+            ("job", query.job.clone()),
+            ("schedule", query.schedule.clone()),
+            ("parent", query.parent.map(|task| task.to_string())),
+            ("since", self.since.and_then(Since::text)),
+            ("limit", (self.limit != LIMIT).then(|| self.limit.to_string())),
+        ];
+        let word = |(name, value): (&str, Option<String>)| {
+            let value = value?;
+            Some(format!(" --{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(&value)))
+        };
+        flags.into_iter().filter_map(word).collect()
+    }
+
+    fn states(&self, word: fn(&TaskState) -> &str) -> Option<String> {
+        (!self.state.is_empty()).then(|| self.state.iter().map(word).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Default number of tasks in a list.
+const LIMIT: u32 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_for_the_next_page_has_all_conditions() {
+        let filter = Filter {
+            state: vec![TaskState::Assigned, TaskState::Lost],
+            kind: Some("it's".into()),
+            command: Some("-v".into()),
+            since: "60s".parse().ok(),
+            limit: 7,
+            ..Filter::default()
+        };
+        assert_eq!(
+            filter.words(&TasksQuery { job: Some("a".into()), ..TasksQuery::default() }),
+            r" --state running,lost --kind 'it'\''s' --command=-v --job a --since 1m --limit 7"
+        );
+    }
+}
