@@ -15,7 +15,7 @@ use cli::keys::{kv, zookeeper};
 use cli::shell::credentials;
 use cli::shell::output::{self, Format};
 use cli::tasks::task_name::TaskName;
-use cli::tasks::{kind, limit, map, schedule, steps, submit, task_verb, worker};
+use cli::tasks::{kind, limit, map, run, schedule, steps, submit, task_list, task_logs, task_verb, worker};
 use lab::{bench, demo, dev};
 
 use crate::data::backup;
@@ -77,9 +77,24 @@ pub(crate) enum Verb {
     Demo(demo::Args),
     /// Start a cluster on this machine that runs until Ctrl-C
     Dev(dev::Args),
+    /// Run one command on the cluster, with its stdin, its output and its exit code
+    ///
+    /// The command runs in the current folder, and is not repeated if it fails. Ctrl-C cancels it. stdin is read to its
+    /// end before the command starts, unless it is a terminal.
+    ///
+    /// Exits with the code of the command, or with 128 plus its signal; with 127 or 126 if it cannot start; and with 124
+    /// at --attempt-timeout, or at --timeout, which includes the wait for a worker.
+    Run(Box<run::Args>),
+    /// List the waiting and running tasks, newest first; with -a, the same as `tenure task ls`
+    Ps(task_list::PsArgs),
+    /// Print the output of a task, also while it runs; the same as `tenure task logs`
+    #[command(alias = "log")]
+    Logs(task_logs::Args),
+    /// Cancel tasks that have not ended; the same as `tenure task cancel`
+    Cancel(task_verb::cancel::Args),
     /// Run a command for every input line, spread over the cluster
     Map(Box<map::Args>),
-    /// List named jobs; print their outputs, wait for them, retry, cancel and remove them
+    /// List named jobs; print their outputs, wait for them, pause, retry, cancel and remove them
     ///
     /// `tenure map --job NAME` creates a job. It goes on without the program that has started it.
     #[command(subcommand)]
@@ -223,6 +238,8 @@ pub(crate) enum Verb {
         /// The folder, which is created if it does not exist
         folder: Option<PathBuf>,
     },
+    /// Print the release of this program; `tenure node ls` shows those of the nodes
+    Version,
     /// Print help for a command, for the global options, or for the exit codes
     Help(crate::help::Args),
     /// Guard a command and all processes that it starts (used by `lock` and similar verbs)
@@ -239,6 +256,6 @@ pub(crate) enum Verb {
 // Building all verbs takes a tenth of a node's start, so this one can be built alone.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Run a node; list the nodes; change which nodes vote
+    /// Run a node; list and drain the nodes; change which nodes vote
     Node(Box<crate::node::Args>),
 }

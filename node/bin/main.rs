@@ -151,6 +151,10 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         Verb::Bench(args) => bench::run(args, frame).await,
         Verb::Demo(args) => demo::run(args, frame).await,
         Verb::Dev(args) => dev::run(args, frame).await,
+        Verb::Run(args) => cli::tasks::run::run(*args, frame).await,
+        Verb::Ps(args) => task_verb::run(task_verb::Verb::Ls(args.into()), frame).await,
+        Verb::Logs(args) => task_verb::run(task_verb::Verb::Logs(args), frame).await,
+        Verb::Cancel(args) => task_verb::run(task_verb::Verb::Cancel(args), frame).await,
         Verb::Map(args) => map::run(*args, frame).await,
         Verb::Job(verb) => map::job::run(verb, frame).await,
         Verb::Node(NodeVerb::Node(args)) => node::run(*args, sources, frame).await,
@@ -201,6 +205,10 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
             Ok(Exit::OK)
         }
         Verb::Man { folder: Some(folder) } => manual::write(Cli::command(), &folder).map(|()| Exit::OK),
+        Verb::Version => {
+            frame.output.line(concat!("tenure ", env!("CARGO_PKG_VERSION")));
+            Ok(Exit::OK)
+        }
         Verb::Help(args) => help::run(&args, Cli::command(), &frame.output),
         Verb::Config(_) | Verb::Guardian(_) | Verb::Sentinel => unreachable!("`main` has done it"),
         Verb::Hold(args) => bench::primitives::hold(args, &frame.output).await,

@@ -4,6 +4,7 @@
 //! decides how the help is printed.
 
 mod examples;
+mod guesses;
 mod overview;
 mod synonyms;
 #[cfg(test)]
@@ -92,14 +93,17 @@ fn text(args: &Args, tenure: Command) -> Result<String, Diagnostic> {
     if args.topic == ["options"] {
         return Ok(global_options(&tenure));
     }
-    let mut command = if args.all { Form::Full } else { Form::Concise }.apply(tenure);
-    command.build();
-    for name in &args.topic {
-        command = command.find_subcommand(name).cloned().ok_or_else(|| {
-            Diagnostic::new(Code::Usage, format!("there is no command `{name}`"))
-                .hint("`tenure help` lists the commands, and `tenure help exit-codes` the exit codes")
+    let mut tenure = if args.all { Form::Full } else { Form::Concise }.apply(tenure);
+    tenure.build();
+    let mut command = &tenure;
+    for (place, name) in args.topic.iter().enumerate() {
+        command = command.find_subcommand(name).ok_or_else(|| {
+            let mut tips = guesses::tips(&tenure, &args.topic[..place], name);
+            tips.push("`tenure help` lists the commands, and `tenure help exit-codes` the exit codes".to_owned());
+            Diagnostic::new(Code::Usage, format!("there is no command `{name}`")).hint(tips.join("; "))
         })?;
     }
+    let mut command = command.clone();
     let has_details =
         command.get_long_about().is_some() || command.get_arguments().any(|flag| flag.get_long_help().is_some());
     Ok(if has_details { command.render_long_help() } else { command.render_help() }.to_string())

@@ -47,16 +47,18 @@ pub(super) const EVERYDAY: [Group; 4] = [
         &[
             ("dev", "Start a cluster on this machine"),
             ("demo", "Watch a real job survive the death of the master"),
-            ("node", "Run a node; list, promote and remove nodes"),
+            ("node", "Run a node; list, drain and remove nodes"),
         ],
     ),
     (
         "Run tasks",
         &[
+            ("run", "Run one command on the cluster, and wait for it"),
             ("map", "Run a command for every input line, spread over the cluster"),
-            ("job", "Follow, retry and cancel the jobs of `map --job`"),
+            ("job", "Follow, pause, retry and cancel the jobs of `map --job`"),
             ("submit", "Submit one task"),
-            ("task", "List, show, cancel and replay tasks; print their output"),
+            ("cancel", "Stop tasks"),
+            ("task", "Show, signal and replay tasks; search their history"),
             ("schedule", "Run a command at certain times, like cron"),
             ("worker", "Run tasks with a program in any language"),
         ],
@@ -65,18 +67,12 @@ pub(super) const EVERYDAY: [Group; 4] = [
         "See what happens",
         &[
             ("status", "Show the state of the cluster and its problems"),
-            ("top", "Watch nodes and running tasks"),
+            ("ps", "List the waiting and running tasks"),
+            ("logs", "Print the output of a task, also while it runs"),
             ("explain", "Say why a task waits, or why it ran again"),
         ],
     ),
-    (
-        "Coordinate",
-        &[
-            ("kv", "Read, write and watch keys"),
-            ("lock", "Run a command while holding a lock"),
-            ("elect", "Run a command on one of several machines at a time"),
-        ],
-    ),
+    ("Coordinate", &[("kv", "Read, write and watch keys"), ("lock", "Run a command while holding a lock")]),
 ];
 
 /// All other commands, by subject.
@@ -84,6 +80,7 @@ pub(super) const OTHERS: [Group; 6] = [
     (
         "Task",
         &[
+            ("top", "Watch nodes and running tasks"),
             ("step", "Run a part of a task's script, unless it is finished"),
             ("kind", "List, pause and drain kinds of task"),
             ("limit", "Limit how many tasks run at once, or start in a time"),
@@ -102,6 +99,7 @@ pub(super) const OTHERS: [Group; 6] = [
     (
         "Coordination",
         &[
+            ("elect", "Run a command on one of several machines at a time"),
             ("sem", "Run a command while holding permits of a semaphore"),
             ("once", "Run a command, unless it has already succeeded"),
             ("barrier", "Wait until a number of clients have arrived"),
@@ -139,6 +137,7 @@ pub(super) const OTHERS: [Group; 6] = [
         &[
             ("completions", "Print a completion script for a shell"),
             ("man", "Print or write the manual pages"),
+            ("version", "Print the release of this program"),
             ("help", "Explain a command, the global options or the exit codes"),
         ],
     ),
@@ -147,5 +146,4 @@ pub(super) const OTHERS: [Group; 6] = [
 const FURTHER: &str = "
 tenure help COMMAND   explains a command, with examples
 tenure help --all     describes every command in a line
-tenure help options   explains -o json, --node and the other global options
-tenure --version      prints the release";
+tenure help options   explains -o json, --node and the other global options";

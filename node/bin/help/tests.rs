@@ -105,12 +105,48 @@ fn guessed_words_work() {
     }
 }
 
+/// Returns the error for the words after `tenure`.
+fn refusal(tenure: &mut Command, guess: &str) -> String {
+    let error = tenure.try_get_matches_from_mut(words(&format!("tenure {guess}"))).expect_err(guess);
+    usage::with_tip(error, tenure, guess.split(' ').map(Into::into)).to_string()
+}
+
 #[test]
 fn a_guess_that_could_be_a_name_gets_a_tip() {
+    let mut tenure = Cli::command();
     for verb in ["lock", "elect", "sem", "once", "barrier"] {
-        let error = Cli::command().try_get_matches_from(["tenure", verb, "ls"]).unwrap_err();
-        let text = usage::with_tip(error, &Cli::command(), [verb.into(), "ls".into()].into_iter()).to_string();
+        let text = refusal(&mut tenure, &format!("{verb} ls"));
         let tip = text.split('\'').find(|part| part.starts_with("tenure ")).expect("there is a tip");
-        assert_eq!(parsed(&mut Cli::command(), tip), "right ls");
+        assert_eq!(parsed(&mut tenure, tip), "right ls");
+    }
+}
+
+#[test]
+fn every_known_guess_names_a_valid_command() {
+    let mut tenure = Cli::command();
+    for (guesses, _, line) in guesses::GUESSES {
+        parsed(&mut tenure, line);
+        for guess in guesses.split(", ") {
+            let text = refusal(&mut tenure, guess);
+            assert!(text.contains(line) && !text.contains("similar"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn other_tips_name_the_place_of_a_word_or_mend_a_typo() {
+    let mut tenure = Cli::command();
+    for (guess, tip) in [
+        ("wait t1", Some("use 'tenure job wait' or 'tenure task wait'")),
+        ("-o json history job", Some("use 'tenure task history'")),
+        ("task release t1", Some("use 'tenure task held release'")),
+        ("stats", Some("a similar subcommand exists: 'status'")),
+        ("task cnacel", Some("a similar subcommand exists: 'cancel'")),
+        ("task ls --status failed", Some("a similar argument exists: '--state'")),
+        ("task ls --tail 3", None),
+        ("mission", None),
+    ] {
+        let text = refusal(&mut tenure, guess);
+        assert_eq!(text.lines().find_map(|line| line.strip_prefix("  tip: ")), tip, "{text}");
     }
 }

@@ -16,6 +16,7 @@ pub(crate) fn is_mistaken(command: &Command, matches: &ArgMatches, words: &[OsSt
     let mut flags = words.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
     has("attempt_timeout")
         && !matches.contains_id("attempt_timeout")
+        && command.get_name() != "run"
         && !waits()
         && flags.any(|flag| flag == "--timeout" || flag.starts_with("--timeout="))
 }
@@ -36,6 +37,7 @@ mod tests {
             ("schedule add a --every 1h --timeout=2s -- true", true),
             ("schedule import --timeout 2s crontab", true),
             ("map --job a --detach --timeout 2s -- true", true),
+            ("run --timeout 2s -- true", false),
             ("map --timeout 2s -- true", false),
             ("submit a --wait --timeout 2s", false),
             ("submit a --attempt-timeout 1m --timeout 2s", false),

@@ -9,7 +9,10 @@ use clap::Command;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use cli::shell::output::{Color, Format, Output};
+use cli::shell::words::is_typo;
 use protocol::state::RightKind;
+
+use super::guesses;
 
 /// Prints a usage error on stderr, or requested help on stdout.
 pub(crate) fn print(error: &clap::Error) {
@@ -34,15 +37,38 @@ pub(crate) fn print(error: &clap::Error) {
 pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Iterator<Item = OsString>) -> clap::Error {
     let words: Vec<String> = words.map_while(|word| word.into_string().ok()).take_while(|word| word != "--").collect();
     let verb = words.iter().fold(tenure, |verb, word| verb.find_subcommand(word).unwrap_or(verb));
-    let tip = match error.kind() {
-        ErrorKind::UnknownArgument => tip_for_value(verb, &words),
-        ErrorKind::MissingRequiredArgument => tip_for_list(verb, &words),
-        _ => None,
+    let tips = match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
+        (ErrorKind::InvalidSubcommand, Some(ContextValue::String(guess))) => {
+            guesses::tips(tenure, words.split(|word| word == guess).next().unwrap_or_default(), guess)
+        }
+        (ErrorKind::UnknownArgument, _) => Vec::from_iter(tip_for_value(verb, &words)),
+        (ErrorKind::MissingRequiredArgument, _) => Vec::from_iter(tip_for_list(verb, &words)),
+        _ => Vec::new(),
     };
-    if let Some(tip) = tip {
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    remove_far_names(&mut error);
+    if !tips.is_empty() {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()));
     }
     error
+}
+
+/// Removes the names that clap suggests only because they share some letters, such as `--stale` for `--tail`.
+fn remove_far_names(error: &mut clap::Error) {
+    let [verb, flag, similar] = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::SuggestedArg]
+        .map(|kind| error.get(kind).map(ToString::to_string).unwrap_or_default());
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| is_typo(&verb, name));
+        // An empty list of further tips would leave an empty line.
+        error.remove(ContextKind::Suggested);
+        if !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    let has_same_stem = flag.chars().zip(similar.chars()).take(STEM).all(|(one, other)| one == other);
+    if !has_same_stem && !is_typo(&flag, &similar) {
+        error.remove(ContextKind::SuggestedArg);
+    }
 }
 
 /// Returns a tip if a flag that takes its value only after `=` was given the value after a space.
@@ -77,3 +103,6 @@ pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
     }
     error
 }
+
+/// The number of characters with which two forms of a flag begin alike, such as `--retry` and `--retries`.
+const STEM: usize = 6;

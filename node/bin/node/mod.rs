@@ -15,10 +15,11 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use cli::cluster::roster::NodeVerb;
+use cli::cluster::roster::{NodeVerb, Whom};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::signals::{arrival, closed, hangup, has_terminal};
+use cli::tasks::worker;
 use protocol::effects::Role;
 use protocol::replica::Compaction;
 use protocol::{ClusterId, Profile};
@@ -45,6 +46,10 @@ pub(crate) struct Args {
 enum Verb {
     #[command(flatten)]
     Roster(NodeVerb),
+    /// Give a node no new tasks, and wait until those that it runs have ended; the same as `tenure worker drain`
+    Drain(Whom),
+    /// Give a drained node tasks again
+    Undrain(Whom),
     /// Make a new cluster from this node's data folder when a majority of the voters is lost for good
     Recover(crate::data::recover::Args),
 }
@@ -250,6 +255,8 @@ impl StartArgs {
 pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     match args.verb {
         Some(Verb::Roster(verb)) => cli::cluster::roster::node(verb, frame).await,
+        Some(Verb::Drain(whom)) => worker::run(worker::Verb::Drain(whom), frame).await,
+        Some(Verb::Undrain(whom)) => worker::run(worker::Verb::Undrain(whom), frame).await,
         Some(Verb::Recover(args)) => crate::data::recover::run(args, frame),
         None => start(args.start, sources, frame).await,
     }

@@ -98,6 +98,11 @@ pub fn is_last_literal(words: &[OsString]) -> bool {
     words.iter().skip_while(|word| *word != "--").nth(1).is_some()
 }
 
+/// Returns true if a word differs from a name only in case, and in one letter or the order of two neighbours.
+pub fn is_typo(word: &str, name: &str) -> bool {
+    strsim::osa_distance(&word.to_lowercase(), name) <= 1
+}
+
 /// Returns the entries of a list with nothing but commas between them.
 pub fn list(text: &str) -> String {
     let entries: Vec<&str> = text.split([',', '\n', '\r']).map(bare).filter(|entry| !entry.is_empty()).collect();
