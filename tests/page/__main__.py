@@ -10,7 +10,6 @@ nginx is found on PATH.
 import contextlib
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -22,6 +21,8 @@ import dead_tasks
 import fleet
 import history
 import keys
+import lists
+import morning
 import named_jobs
 import overview
 import resources
@@ -33,14 +34,12 @@ from cluster import Cluster
 
 
 def main(binary: str, pictures: Path) -> None:
-    pictures.mkdir(parents=True, exist_ok=True)
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        cluster = Cluster(stack, binary, folder)
-        secret = folder / "secret"
+        cluster = Cluster(stack, binary)
+        secret = cluster.folder / "secret"
         subprocess.check_output([binary, "secret", "new", secret], stderr=subprocess.DEVNULL)
         authority = subprocess.check_output([binary, "secret", "authority", secret], text=True)
-        browser = Browser(stack, authority, pictures)
+        browser = Browser(stack, pictures, authority)
 
         node = cluster.master()["http"]
         views.check(browser, node)
@@ -53,6 +52,8 @@ def main(binary: str, pictures: Path) -> None:
         history.check(browser, node)
         resources.check(browser, node)
         steps.check(browser, node)
+        lists.check(browser, node)
+        morning.check(browser, node)
 
         overview.lose_quorum(browser, cluster)
         master = cluster.master()

@@ -42,7 +42,7 @@ def trust(profile: Path, authority: str) -> None:
 class Browser:
     """A tab of Chromium, controlled by its DevTools protocol over two pipes."""
 
-    def __init__(self, stack: contextlib.ExitStack, authority: str, pictures: Path) -> None:
+    def __init__(self, stack: contextlib.ExitStack, pictures: Path, authority: str | None = None) -> None:
         chromium = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chromium-browser")
         if not chromium:
             raise SystemExit("there is no chromium on PATH: install it, or name it with CHROMIUM")
@@ -57,7 +57,8 @@ class Browser:
             os.dup2(answers, 4)
 
         profile = stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
-        trust(Path(profile), authority)
+        if authority:
+            trust(Path(profile), authority)
         flags = ["--headless", "--remote-debugging-pipe", "--disable-gpu", "--disable-quic", "--no-first-run"]
         flags += ["--disable-background-networking", "--disable-component-update", "--disable-sync"]
         flags += ["--hide-scrollbars", "--no-proxy-server", "--host-resolver-rules=MAP proxy.test 127.0.0.1"]
@@ -68,6 +69,7 @@ class Browser:
         os.close(commands)
         os.close(answers)
         self.writer, self.reader = ours[1], theirs[0]
+        pictures.mkdir(parents=True, exist_ok=True)
         self.pictures = pictures
         self.rest = b""
         self.number = 0
@@ -179,6 +181,11 @@ class Browser:
         for name, value in fields.items():
             self.run(f"document.querySelector('main [name={name}]').value = {json.dumps(value)}")
         self.run("document.querySelector('main form').requestSubmit()")
+
+    def search(self, text: str) -> None:
+        """Use the search field of the page."""
+        self.run(f"document.querySelector('#search input').value = {json.dumps(text)}")
+        self.run("document.querySelector('#search').requestSubmit()")
 
     def intercept(self, path: str, answer: str) -> None:
         """Answer the requests for a path with an expression, in which `real()` asks the node for `url`."""

@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import subprocess
+import tempfile
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -23,13 +24,14 @@ LARGE = 2**53 + 1
 
 
 class Cluster:
-    """Three nodes of `tenure dev`."""
+    """The nodes of `tenure dev`."""
 
-    def __init__(self, stack: contextlib.ExitStack, binary: str, folder: Path) -> None:
+    def __init__(self, stack: contextlib.ExitStack, binary: str, *flags: str) -> None:
         self.binary = binary
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.env = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        self.env["TENURE_CONTEXT"] = str(folder / "context")
-        command = [binary, "dev", "--demo-actors", "--no-restart", "-o", "jsonl"]
+        self.env["TENURE_CONTEXT"] = str(self.folder / "context")
+        command = [binary, "dev", "--demo-actors", "--no-restart", "-o", "jsonl", *flags]
         dev = stack.enter_context(running(command, stdout=subprocess.PIPE, env=self.env))
         assert dev.stdout is not None
         self.nodes = json.loads(dev.stdout.readline())["nodes"]

@@ -63,6 +63,14 @@ def enlarge(browser: Browser) -> None:
 
 
 def change(browser: Browser, node: str) -> None:
+    browser.click("Pause")
+    browser.expect("paused", within="h1")
+    browser.run("window.prompt = () => '-5'")
+    browser.click("Set the priority")
+    browser.expect("Priority-5", within=".facts")
+    browser.look("paused-job")
+    browser.click("Resume")
+    browser.expect("running", within="h1")
     browser.click("Retry")
     browser.expect("✓ 3 tasks retried", within="#notice")
     browser.click("Cancel the job")

@@ -48,9 +48,7 @@ def failed_function(browser: Browser, task: str) -> None:
 def failed_line(browser: Browser, cluster: Cluster) -> None:
     command = [cluster.binary, "map", "--retries=0", "--", "sh", "-c", 'echo "cannot read $0" >&2; exit 3']
     run = subprocess.run(command, input="my file\n", env=cluster.env, text=True, capture_output=True, check=False)
-    browser.go("tasks")
-    browser.expect("Duration")
-    browser.submit(text=re.findall(r"\bt\d+\b", run.stderr)[0])
+    browser.search(re.findall(r"\bt\d+\b", run.stderr)[0])
     browser.expect("exit 3' 'my file'", "exit code 3", "printed only the error above")
     assert browser.text().count("cannot read my file") == 1, browser.text()
     browser.look("failed-line")

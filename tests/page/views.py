@@ -10,7 +10,7 @@ from browser import Browser
 from cluster import LARGE, MARKUP, NAME, ended, post, send, shell
 
 VIEWS = ["overview", "tasks", "tasks?state=dead", "workers", "keys", "rights", "schedules", "kinds", "events"]
-VIEWS += ["jobs", "actors", "actors/demo.counter?dead"]
+VIEWS += ["history", "jobs", "actors", "actors/demo.counter?dead"]
 
 
 def check(browser: Browser, node: str) -> None:

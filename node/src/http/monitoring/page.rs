@@ -82,7 +82,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no folders, so a script imports each other one as `./NAME`.
-const FILES: [File; 26] = [
+const FILES: [File; 31] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
@@ -102,6 +102,11 @@ const FILES: [File; 26] = [
     ("dead.js", SCRIPT, include_str!("page/dead.js")),
     ("jobs.js", SCRIPT, include_str!("page/batch/jobs.js")),
     ("history.js", SCRIPT, include_str!("page/batch/history.js")),
+    ("failures.js", SCRIPT, include_str!("page/batch/failures.js")),
+    ("listing.js", SCRIPT, include_str!("page/lists/listing.js")),
+    ("filters.js", SCRIPT, include_str!("page/lists/filters.js")),
+    ("rows.js", SCRIPT, include_str!("page/lists/rows.js")),
+    ("search.js", SCRIPT, include_str!("page/lists/search.js")),
     ("workers.js", SCRIPT, include_str!("page/workers.js")),
     ("keys.js", SCRIPT, include_str!("page/keys.js")),
     ("rights.js", SCRIPT, include_str!("page/rights.js")),
@@ -119,7 +124,7 @@ mod tests {
     fn the_page_stays_small_and_makes_no_elements_from_text() {
         let all = || FILES.into_iter().chain([INDEX]);
         let size: usize = all().map(|(_, _, content)| content.len()).sum();
-        assert!(size <= 180_000, "{size} bytes");
+        assert!(size <= 230_000, "{size} bytes");
         for (name, _, content) in all() {
             for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", " style=\""] {
                 assert!(!content.contains(word), "{name} contains {word}");

@@ -15,6 +15,8 @@ const SEARCH = 4000;
 const SKEW_MIN = 2000;
 /** The pause after a cached read, as a multiple of its duration. */
 const REST = 50;
+/** Time for which a view waits for an answer that it can do without, in milliseconds. */
+const GRACE = 300;
 /** Maximum number of nodes that the page asks when its node does not answer. */
 const OTHERS_MAX = 32;
 
@@ -183,13 +185,21 @@ export const optional = (answer) => answer.catch((error) => {
 export class Cached {
   /** @type {{key: string, answer: Promise<T>, until: number} | null} */
   #entry = null;
+  /** @type {T | undefined} */
+  #last;
 
   /**
    * @param {number} least the time for which an answer is kept, in milliseconds
    * @param {number} most the limit to which this time grows if the read is slow
+   * @param {number} rest the time between these limits, as a multiple of the duration of the read
    */
-  constructor(least, most) {
-    this.lifetime = (/** @type {number} */ took) => Math.min(most, Math.max(least, took * REST));
+  constructor(least, most, rest = REST) {
+    this.lifetime = (/** @type {number} */ took) => Math.min(most, Math.max(least, took * rest));
+  }
+
+  /** Returns a cache that reads at each refresh, unless that takes more than a fifth of the time. */
+  static live() {
+    return new Cached(0, 30_000, 4);
   }
 
   /** Returns the kept answer for this key, or loads it. @param {string} key @param {() => Promise<T>} load */
@@ -204,6 +214,13 @@ export class Cached {
       this.#entry = entry;
     }
     return this.#entry.answer;
+  }
+
+  /** Reads in the same way, but returns the previous answer, if any, during a slow load. @param {() => Promise<T>} load */
+  async latest(load) {
+    const fresh = this.read("", load).then((answer) => { this.#last = answer; });
+    await Promise.race([fresh, new Promise((done) => setTimeout(done, GRACE))]);
+    return this.#last;
   }
 }
 

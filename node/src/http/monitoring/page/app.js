@@ -1,14 +1,16 @@
-// The frame of the page: navigation, refresh, messages and the token.
+// The frame of the page: navigation, search, refresh, messages and the token.
 
 import { actors } from "./actors.js";
 import * as api from "./api.js";
-import { byId, h, show } from "./dom.js";
+import { address, byId, field, h, show } from "./dom.js";
 import { events } from "./events.js";
+import { history } from "./history.js";
 import { jobs } from "./jobs.js";
 import { keys } from "./keys.js";
 import { countVoters, overview } from "./overview.js";
 import { kinds, schedules } from "./plans.js";
 import { rights } from "./rights.js";
+import { search } from "./search.js";
 import { tasks } from "./tasks.js";
 import { badge } from "./words.js";
 import { workers } from "./workers.js";
@@ -23,15 +25,17 @@ import { workers } from "./workers.js";
  * @property {number} now the time of the cluster in milliseconds
  * @property {typeof act} act runs an action and tells its result
  * @property {(address: string) => void} go opens another view
+ * @property {(address: string) => undefined} redirect replaces this view with another, unless the user has left it
  * @property {() => Promise<void>} refresh shows the view again at once
  */
 /** @typedef {(context: Context) => Promise<import("./dom.js").Parts>} View */
 
 /** @type {Record<string, [string, View]>} */
 const VIEWS = {
-  overview: ["Overview", overview], tasks: ["Tasks", tasks], jobs: ["Jobs", jobs], workers: ["Workers", workers],
-  keys: ["Keys", keys], rights: ["Locks", rights], actors: ["Actors", actors], schedules: ["Schedules", schedules],
-  kinds: ["Kinds and limits", kinds], events: ["Events", events],
+  overview: ["Overview", overview], tasks: ["Tasks", tasks], history: ["History", history], jobs: ["Jobs", jobs],
+  workers: ["Workers", workers], keys: ["Keys", keys], rights: ["Locks", rights], actors: ["Actors", actors],
+  schedules: ["Schedules", schedules], kinds: ["Kinds and limits", kinds], events: ["Events", events],
+  search: ["Search", search],
 };
 /** Shortest time between two refreshes, in milliseconds. */
 const EVERY = 1000;
@@ -105,7 +109,7 @@ function navigate() {
   const { name, path } = place();
   const link = (/** @type {[string, [string, View]]} */ [id, [title]]) =>
     h("a", { href: `#/${id}`, "aria-current": id === name && "page" }, title);
-  show(byId("nav"), Object.entries(VIEWS).map(link));
+  show(byId("nav"), Object.entries(VIEWS).filter(([id]) => id !== "search").map(link));
   // On a narrow screen, the names do not all fit. The filters of nodes and workers lie far below, and stay in sight.
   const staysPut = present === name && ["overview", "workers"].includes(name);
   if (!staysPut) byId("nav").querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
@@ -134,7 +138,9 @@ async function refresh() {
     if (mine !== turn) return;
     head(status, members);
     notify();
-    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go, refresh });
+    /** @type {Context["redirect"]} */
+    const redirect = (to) => { if (mine === turn) location.replace(to); };
+    const parts = await VIEWS[name][1]({ path, query, status, members, now, act, go, redirect, refresh });
     if (mine !== turn) return;
     show(byId("main"), parts);
     byId("main").classList.remove("stale");
@@ -144,6 +150,7 @@ async function refresh() {
     notify(`${api.reason(error)}. The view below is not up to date.`);
     byId("main").classList.add("stale");
   }
+  byId("main").ariaBusy = null;
   if (!document.hidden) timer = setTimeout(refresh, pause);
 }
 
@@ -166,6 +173,8 @@ byId("login-form").onsubmit = (event) => {
 // Without a token there is nothing to show.
 byId("login").oncancel = (event) => event.preventDefault();
 
+byId("search").onsubmit = (event) => go(address("search", { text: field(event, "text") }));
+
 // The address names the view, so this link must not change it.
 byId("skip").onclick = (event) => {
   event.preventDefault();
@@ -178,6 +187,7 @@ addEventListener("hashchange", () => {
     show(byId("main"), h("p", { class: "dim" }, "Loading …"));
     byId("main").focus({ preventScroll: true });
   }
+  byId("main").ariaBusy = "true";
   void refresh();
 });
 document.addEventListener("visibilitychange", () => { if (!document.hidden) void refresh(); });

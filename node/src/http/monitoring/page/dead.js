@@ -5,6 +5,7 @@
 import { Cached, Refused, change, enc, may, optional, own, read, reason } from "./api.js";
 import { sum } from "./charts.js";
 import { address, button, h, pages, progress, remark, table, taskLink } from "./dom.js";
+import { plain } from "./escapes.js";
 import { inputOf } from "./payload.js";
 import { badge, counted, number, shortened, span } from "./words.js";
 
@@ -132,7 +133,7 @@ async function inputs({ kind, tasks }, query) {
   const ended = await records.read(shown.join(), () => read(`/v1/tasks?ended=${shown.join()}`));
   const rows = await Promise.all(shown.map(async (id) => {
     const { text, note } = await inputOf(id, kind);
-    const error = ended.tasks.find((task) => task.id === id)?.message ?? "–";
+    const error = plain(ended.tasks.find((task) => task.id === id)?.message ?? "–");
     return [taskLink(id), text ? h("code", {}, shortened(text, TEXT_MAX)) : note, shortened(error, TEXT_MAX)];
   }));
   const next = rest.length > TASKS_MAX ? shown[TASKS_MAX - 1] : null;

@@ -122,6 +122,7 @@ const isSame = (one, other) =>
 
 /**
  * Returns a table. On a narrow screen, each row becomes a block with the names of its fields.
+ * The last cell of a short row takes the remaining columns.
  * @param {string[]} names
  * @param {Parts[][]} rows
  * @param {string} [empty] the text if there are no rows
@@ -130,8 +131,11 @@ const isSame = (one, other) =>
 export function table(names, rows, empty = "Nothing here.") {
   if (!rows.length) return h("p", { class: "dim" }, empty);
   const head = h("thead", {}, h("tr", {}, names.map((name) => h("th", { scope: "col" }, name))));
-  const cells = (/** @type {Parts[]} */ row) =>
-    row.map((cell, place) => h("td", { "data-name": names[place], class: cell === "–" && "none" }, h("div", {}, cell)));
+  const cells = (/** @type {Parts[]} */ row) => row.map((cell, place) => {
+    const isRest = place === row.length - 1 && row.length < names.length;
+    return isRest ? h("td", { colspan: names.length - place }, cell)
+      : h("td", { "data-name": names[place], class: cell === "–" && "none" }, h("div", {}, cell));
+  });
   return h("table", { class: "list" }, head, h("tbody", {}, rows.map((row) => h("tr", {}, cells(row)))));
 }
 
@@ -160,8 +164,11 @@ export const remark = (text) => h("p", { class: "dim" }, prose(text));
 /** Returns a text in which the parts between backticks are code. @param {string} text */
 export const prose = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h("code", {}, part) : part));
 
+/** Returns a paragraph about something that the page cannot show. @param {string} text */
+export const warning = (text) => h("p", { class: "odd" }, prose(`⚠ ${text}`));
+
 /** Returns the sentence for a route that the node lacks. @param {string} job such as "list events" */
-export const tooOld = (job) => h("p", { class: "odd" }, `⚠ This node runs an older release, which cannot ${job}.`);
+export const tooOld = (job) => warning(`This node runs an older release, which cannot ${job}.`);
 
 /**
  * Returns a text with its lines and spaces.
@@ -193,20 +200,21 @@ export const chip = (text, href, isChosen) => h("a", { class: "chip", href, "ari
 export const taskLink = (id) => h("a", { class: "whole", href: `#/tasks/${id}` }, id);
 
 /** Returns a link to a job or a schedule. @param {string} view @param {string} name */
-export const namedLink = (view, name) => h("a", { href: `#/${view}/${encodeURIComponent(name)}` }, name);
+export const namedLink = (view, name, text = name) => h("a", { href: `#/${view}/${encodeURIComponent(name)}` }, text);
 
 /** Returns the link from one item to its list. @param {string} view */
 export const back = (view) => h("p", { class: "back" }, h("a", { href: `#/${view}` }, `← All ${view}`));
 
+/** Returns the values that are set, as the query of an address. @param {Record<string, string | null | undefined>} all */
+export const parameters = (all) =>
+  Object.entries(all).flatMap(([name, value]) => (value ? `${name}=${encodeURIComponent(value)}` : [])).join("&");
+
 /**
  * Returns the address of a view, with the parameters that are set.
  * @param {string} view
- * @param {Record<string, string | null | undefined>} parameters
+ * @param {Record<string, string | null | undefined>} all
  */
-export function address(view, parameters) {
-  const set = Object.entries(parameters).flatMap(([name, value]) => (value ? [[name, value]] : []));
-  return set.length ? `#/${view}?${new URLSearchParams(set)}` : `#/${view}`;
-}
+export const address = (view, all) => [`#/${view}`, parameters(all)].filter(Boolean).join("?");
 
 /**
  * Returns the links to the first and the next page of a list, if it has other pages.

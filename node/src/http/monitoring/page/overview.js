@@ -1,10 +1,11 @@
-// The state of the cluster: its problems first, then its numbers, its activity and its nodes.
+// The state of the cluster: its problems first, then its numbers, its failed jobs, its activity and its nodes.
 //
 // The view needs no quorum. It says that all is well only if the node has completed every check.
 
 import { activity, rate } from "./activity.js";
 import { Cached, enc, optional, read } from "./api.js";
-import { address, h, prose, remark, section, table, tooOld } from "./dom.js";
+import { address, h, prose, remark, section, table, tooOld, warning } from "./dom.js";
+import { failedJobs, failedTasks } from "./failures.js";
 import { nodeRows, select } from "./fleet.js";
 import { badge, counted, number, span } from "./words.js";
 
@@ -28,15 +29,19 @@ export async function overview(context) {
   // A change of the master or of a voter is a reason to check at once. Among many workers, one always changes.
   const seats = members.filter((member) => member.role !== "member");
   const health = [status.master_is_fresh, ...seats.map((member) => member.state)].join();
-  const [found, history, terms] = await Promise.all([
+  const [found, history, terms, failed, jobs] = await Promise.all([
     checked.read(health, () => optional(read("/v1/problems"))).catch((/** @type {Error} */ error) => error),
     optional(read("/v1/history")).catch((error) => error),
     read("/v1/masters"),
+    failedTasks(),
+    failedJobs(status),
   ]);
   return [
     h("h1", {}, "Overview"),
     problems(found),
-    cards(context, terms, history?.samples),
+    cards(context, terms, history?.samples, failed),
+    // The place stays when a job fails, so the form below keeps what a user has typed.
+    h("div", {}, jobs),
     activity(history, terms, query),
     nodes(context),
   ];
@@ -57,7 +62,6 @@ function nodes(context) {
 function problems(found) {
   const box = (/** @type {string} */ look, /** @type {import("./dom.js").Parts[]} */ ...parts) =>
     h("section", { id: "problems", class: look }, ...parts);
-  const warning = (/** @type {string} */ text) => h("p", { class: "odd" }, prose(`⚠ ${text}`));
   if (!found) return box("caution", tooOld("check the cluster for problems"));
   if (found instanceof Error) return box("caution", warning(`The cluster could not be checked: ${found.message}`));
   const { problems: listed, omitted, unchecked } = found;
@@ -113,8 +117,9 @@ export function countVoters({ voters }, members) {
  * @param {import("./app.js").Context} context
  * @param {import("./activity.js").Terms} terms
  * @param {Sample[] | undefined} samples
+ * @param {[HTMLElement, string]} failed
  */
-function cards({ status, members }, { masters, watched_ms: watched }, samples) {
+function cards({ status, members }, { masters, watched_ms: watched }, samples, failed) {
   const alive = members.filter((member) => member.state === "alive");
   const voters = countVoters(status, members);
   const last = masters.at(-1);
@@ -131,7 +136,7 @@ function cards({ status, members }, { masters, watched_ms: watched }, samples) {
     card("Quorum", !voters.all ? "unknown" : 2 * voters.alive > voters.all ? "✓ yes" : bad("no"), voters.text),
     card("Nodes", `${number(alive.length)} of ${number(members.length)}`, "alive"),
     card("Done", recent?.length ? `${rate(recent, "done").toFixed(1)}/s` : "–", "in the last minute"),
-    card("Waiting", count("waiting", status.tasks?.pending), "tasks"),
-    card("Running", count("running", status.tasks?.assigned), "tasks"),
-    card("Failed", count("failed", status.tasks?.failed), "tasks on record"));
+    card("Waiting", count("waiting", status.tasks?.pending), "tasks now"),
+    card("Running", count("running", status.tasks?.assigned), "tasks now"),
+    card("Failed", ...failed));
 }

@@ -2,6 +2,7 @@
 
 import { clock } from "./api.js";
 import { h, taskLink } from "./dom.js";
+import { plain } from "./escapes.js";
 
 /** Returns a whole number with separators. @param {number} value */
 export const number = (value) => value.toLocaleString("en");
@@ -14,9 +15,18 @@ export const shortened = (text, length) => (text.length > length ? `${text.slice
 
 /** Maximum length of a command in a list, in characters. Its tooltip has more. */
 const COMMAND_MAX = 60;
+/** Maximum length of an error in a list, in characters. */
+const ERROR_MAX = 120;
+
+/** Returns a command for a list. @param {string} text @param {number} from the number of characters to leave out */
+export const commandLine = (text, from = 0) =>
+  text && h("code", { title: text }, from > 0 && "… ", shortened(text.slice(from), COMMAND_MAX));
 
 /** Returns a command as a line below a name. @param {string | undefined} text */
-export const command = (text) => text && h("small", { title: text }, h("code", {}, shortened(text, COMMAND_MAX)));
+export const command = (text) => text && h("small", {}, commandLine(text));
+
+/** Returns an error for a list, without colour codes. @param {string | null | undefined} text */
+export const errorLine = (text) => shortened(plain(text ?? ""), ERROR_MAX);
 
 /** @typedef {{on_failure?: {kind: string, command?: string} | null, last_hook?: string | null}} Hooked */
 

@@ -1,97 +1,116 @@
-// Ended tasks from the history of the node: the last runs of a schedule, and a task whose record has expired.
+// Ended tasks from the history of the node: their list, the last runs of a schedule, and a task whose record has expired.
 
-import { Cached, Refused, enc, read } from "./api.js";
-import { block, facts, h, namedLink, pages, remark, section, table, taskLink } from "./dom.js";
-import { outputOf } from "./output.js";
-import { badge, date, moment, span } from "./words.js";
+import { Cached, enc } from "./api.js";
+import { address, block, facts, h, namedLink, pages, remark, section, table, taskLink, warning } from "./dom.js";
+import { plain } from "./escapes.js";
+import { CONDITIONS, choices, conditions, filterOf } from "./filters.js";
+import { listing } from "./listing.js";
+import { commandOf, folded, rowsOf } from "./rows.js";
+import { logView } from "./view.js";
+import { badge, date, errorLine, moment, span } from "./words.js";
 
 /**
- * @typedef {{
- *   id: string, kind: string, state: string, attempts: number, job?: string, schedule?: string, ended_at?: string,
- *   duration_ms?: number, worker?: string, exit_code?: number, input?: string, message?: string, error?: string,
- *   key?: string,
+ * @typedef {import("./rows.js").Listed & {
+ *   state: string, attempts: number, ended_at?: string, duration_ms?: number, worker?: string, exit_code?: number,
+ *   message?: string, error?: string,
  * }} Ended
- * @typedef {{text: string, from?: string, until?: string}} Gap
- * @typedef {{tasks: Ended[], gaps: Gap[], next: string | null}} History
+ * @typedef {import("./listing.js").Gap} Gap
+ * @typedef {import("./listing.js").Listing} Listing
  */
 
-/** Maximum number of shown runs. */
-const PAGE = 20;
-/** Maximum number of requests for one search. The node reads a bounded part of its files for each. */
-const REQUESTS_MAX = 10;
+const OUTCOME = ["State", "Ended", "Duration", "Exit code"];
+const STATES = { "": "all", done: "done", "failed,lost": "failed or lost", cancelled: "cancelled" };
+const PERIODS = { "1h": "1 hour", "24h": "24 hours", "7d": "7 days", "": "any time" };
+/** Maximum number of rows. */
+export const PAGE = 100;
+/** Maximum number of shown runs of a schedule. */
+const RUNS_MAX = 20;
 
-/** @type {Cached<History | Refused>} */
+/** @type {Cached<Listing>} */
 const cached = new Cached(3000, 30_000);
 
-/**
- * Returns the runs of a schedule, the last one first, with the gaps at their places between them.
- * @param {string} name
- * @param {URLSearchParams} query
- */
-export async function lastRuns(name, query) {
-  const found = await search(`schedule=${enc(name)}`, PAGE, query.get("before"));
-  if (found instanceof Refused) return section("Last runs", unread(found));
-  const rows = found.tasks.map((task) => [
-    taskLink(task.id), badge(task.state), moment(task.ended_at), span(task.duration_ms), task.exit_code ?? "–",
-    task.message || task.error ? failure(task) : "–",
-  ]);
-  const placeOf = (/** @type {Gap} */ { until = "" }) =>
-    found.tasks.findLastIndex(({ ended_at: ended = "" }) => Date.parse(ended) >= Date.parse(until)) + 1;
-  for (const gap of found.gaps.toSorted((one, other) => placeOf(other) - placeOf(one))) {
-    rows.splice(placeOf(gap), 0, [h("span", { class: "odd whole" }, "⚠ gap"), "–", "–", "–", "–", inWords(gap)]);
-  }
-  const empty = found.next ? "No runs on this page. The next one searches earlier times." : "No run has ended.";
-  return h("section", { class: "tasks" }, h("h2", {}, "Last runs"),
-    table(["Task", "State", "Ended", "Duration", "Exit code", "About"], rows, empty),
-    pages(`#/schedules/${enc(name)}`, query, "before", found.next));
+/** @type {import("./app.js").View} */
+export async function history({ query, status, go, refresh }) {
+  const names = [...CONDITIONS, "key", "until"];
+  const filter = filterOf(query, ["state", "since", ...names]);
+  const found = await search({ ...folded(filter, status), before: query.get("before") }, PAGE);
+  const cells = (/** @type {Ended} */ task) =>
+    [...outcome(task), errorLine(plain(task.error ?? "").trimEnd().split("\n").at(-1) || task.message) || "–"];
+  const rows = await Promise.all(found.tasks.map((task) => rowsOf(task, { source: "history", filter, cells, refresh })));
+  return [
+    h("h1", {}, "History"),
+    h("div", { class: "row spread" },
+      choices("history", filter, "state", STATES), choices("history", filter, "since", PERIODS)),
+    conditions("history", filter, names, go),
+    h("section", { class: "tasks" },
+      withGaps(["Task", "Command", ...OUTCOME, "About"], rows, found), pages("#/history", query, "before", found.next),
+      h("p", { class: "dim" }, "Tasks that wait or run are in ",
+        h("a", { href: address("tasks", filterOf(query, CONDITIONS)) }, "Tasks"), ".")),
+  ];
 }
 
-/** Returns the section about a task without a record. @param {string} id @param {string} absence the node's words */
+/** Returns the runs of a schedule, the last one first. @param {string} name @param {URLSearchParams} query */
+export async function lastRuns(name, query) {
+  const found = await search({ schedule: name, before: query.get("before") }, RUNS_MAX);
+  const rows = found.tasks.map((task) =>
+    [[taskLink(task.id), ...outcome(task), task.message || task.error ? failure(task) : "–"]]);
+  return h("section", { class: "tasks" }, h("h2", {}, "Last runs"),
+    withGaps(["Task", ...OUTCOME, "About"], rows, found), pages(`#/schedules/${enc(name)}`, query, "before", found.next));
+}
+
+/** Returns the sections about a task without a record. @param {string} id @param {string} absence the node's words */
 export async function expiredTask(id, absence) {
-  const found = await search(`task=${enc(id)}`, 1, null);
-  if (found instanceof Refused) return h("section", {}, remark(absence), unread(found));
+  const found = await search({ task: id }, 1);
+  if (found.refusal) return h("section", {}, remark(absence), unread(found));
+  /** @type {Ended[]} */
   const [task] = found.tasks;
   if (!task) {
     return h("section", {}, remark(absence), found.gaps.map((gap) => remark(inWords(gap))),
       found.next && remark(`\`tenure task get ${id}\` searches the rest of the history.`));
   }
-  const log = task.attempts > 0 && await outputOf(id, task.attempts);
-  return section("From the history", remark("The record of this task was removed, with its result."), facts([
+  const children = address("history", { parent: id, since: task.submitted_at });
+  const about = section("From the history", remark("The record of this task was removed, with its result."), facts([
     ["State", badge(task.state)], ["Kind", task.kind], ["Ended", task.ended_at && date(task.ended_at)],
     ["Duration", span(task.duration_ms)], ["Exit code", task.exit_code?.toString()], ["Attempts", task.attempts],
-    ["Worker", task.worker], ["Job", task.job && namedLink("jobs", task.job)],
-    ["Schedule", task.schedule && namedLink("schedules", task.schedule)], ["Once key", task.key],
-    ["Input", task.input && h("code", {}, task.input)],
-  ]), failure(task), log && [h("h3", {}, "Output"), log.text && block("Output", log.text, "tail"), remark(log.note)]);
+    ["Worker", task.worker], ["Job", !task.parent && task.job && [namedLink("jobs", task.job), ` #${task.number}`]],
+    ["Schedule", task.schedule && namedLink("schedules", task.schedule)],
+    ["Child of", task.parent && taskLink(task.parent)],
+    ["Children", task.has_children && h("a", { href: children }, "in the history")],
+    ["Once key", task.key && h("a", { href: address("history", { key: task.key }) }, task.key)],
+    ["Command", task.input && h("code", {}, commandOf(task))],
+  ]), failure(task));
+  return h("div", {}, about, task.attempts > 0 && section("Output", await logView(id, task.attempts)));
 }
 
-/** Reads pages until they have `limit` tasks. @param {string} filter @param {number} limit @param {string | null} before */
-const search = (filter, limit, before) => cached.read(`${filter} ${before}`, async () => {
-  /** @type {History} */
-  const found = { tasks: [], gaps: [], next: before };
-  try {
-    for (let request = 0; request < REQUESTS_MAX; request += 1) {
-      const range = `limit=${limit - found.tasks.length}${found.next ? `&before=${enc(found.next)}` : ""}`;
-      /** @type {History} */
-      const page = await read(`/v1/tasks:history?${filter}&${range}`);
-      found.tasks.push(...page.tasks);
-      found.gaps.push(...page.gaps.filter((gap) => !found.gaps.map(inWords).includes(inWords(gap))));
-      found.next = page.next;
-      if (!page.next || found.tasks.length >= limit) break;
-    }
-    return found;
-  } catch (error) {
-    if (error instanceof Refused) return error;
-    throw error;
-  }
-});
+/** @param {import("./listing.js").Filter} filter @param {number} limit */
+const search = (filter, limit) => cached.read(JSON.stringify(filter), () => listing("history", filter, limit));
+
+/**
+ * Returns a table of tasks, with the gaps at their places between them.
+ * @param {string[]} names
+ * @param {import("./rows.js").Row[][]} rows the rows of each task
+ * @param {Listing} found
+ */
+function withGaps(names, rows, found) {
+  if (found.refusal) return unread(found);
+  const placeOf = (/** @type {Gap} */ { until = "" }) =>
+    found.tasks.findLastIndex(({ ended_at: ended = "" }) => Date.parse(ended) >= Date.parse(until)) + 1;
+  const gapsAt = (/** @type {number} */ place) => found.gaps.filter((gap) => placeOf(gap) === place)
+    .map((gap) => [h("span", { class: "odd whole" }, "⚠ gap"), inWords(gap)]);
+  const empty = found.next ? "No such tasks on this page. The next one searches earlier times." : "No such task has ended.";
+  return table(names, [...rows, []].flatMap((own, place) => [...gapsAt(place), ...own]), empty);
+}
 
 /** @param {Ended} task */
-const failure = ({ message, error }) => [message && h("div", {}, message), error && block("End of the error", error, "tail")];
+const outcome = (task) => [badge(task.state), moment(task.ended_at), span(task.duration_ms), task.exit_code ?? "–"];
+
+/** @param {Ended} task */
+const failure = ({ message, error }) =>
+  [message && h("div", {}, plain(message)), error && block("End of the error", plain(error), "tail")];
 
 /** @param {Gap} gap */
 const inWords = ({ from, until, text }) =>
   `Tasks may be missing${from ? ` from ${date(from)}` : ""}${until ? ` until ${date(until)}` : ""}: ${text}.`;
 
-/** @param {Refused} refusal */
-const unread = (refusal) => h("p", { class: "odd" }, `⚠ The history could not be read: ${refusal.message}`);
+/** @param {Listing} found */
+const unread = ({ refusal }) => warning(`The history could not be read: ${refusal}`);

@@ -2,13 +2,14 @@
 
 import { Cached, change, enc, fitsPath, may, optional, read } from "./api.js";
 import { durationOf } from "./attempts.js";
+import { percent } from "./charts.js";
 import { LOST_WARNING, errorOf, mayReplay } from "./dead.js";
 import {
-  address, back, button, chip, facts, field, h, namedLink, pages, progress, remark, section, table, taskLink, tooOld,
+  address, back, button, chip, facts, field, h, namedLink, pages, remark, s, section, table, taskLink, tooOld,
 } from "./dom.js";
-import { call } from "./payload.js";
+import { commandOf } from "./rows.js";
 import { askedAmounts, memory } from "./task.js";
-import { badge, command, counted, date, hookOf, number, relative, shortened, span } from "./words.js";
+import { badge, command, commandLine, counted, date, errorLine, hookOf, number, relative, span } from "./words.js";
 
 /**
  * A job as `/v1/jobs` describes it.
@@ -17,6 +18,7 @@ import { badge, command, counted, date, hookOf, number, relative, shortened, spa
  *   message: string | null, total: number, expected_tasks: number | null, per_second: number | null,
  *   left_ms: number | null, created_at: string | null, ended_at: string | null, expires_at: string | null,
  *   max_running: number | null, max_failures: number | null, keep_ms: number, kinds: string[], owner?: string,
+ *   is_paused?: boolean, priority?: number | null,
  * }} Job
  * @typedef {{job: Job, tasks: import("./task.js").Task[], next: number | null}} Members
  * @typedef {{state: string, pattern: string, example: string, task: string, count: number, numbers: number[]}} Group
@@ -30,12 +32,14 @@ import { badge, command, counted, date, hookOf, number, relative, shortened, spa
 const STATES = /** @type {const} */ (["done", "failed", "lost", "cancelled", "running", "waiting"]);
 /** The first cluster version that has jobs. */
 const SINCE = 8;
+/** The first cluster version in which a job has a pause and a priority. */
+const STEERED_SINCE = 9;
 /** Maximum number of rows. */
 const PAGE = 50;
 /** Maximum number of shown groups of failures. */
 const GROUPS_MAX = 10;
-/** Maximum length of an error in a row, in characters. */
-const ERROR_MAX = 120;
+/** Minimum length of a beginning that rows leave out because all their commands have it, in characters. */
+const SHARED_MIN = 20;
 /** Time for a change of a job, in milliseconds. A retry waits for a cancellation that is under way. */
 const CHANGE_MAX = 30_000;
 
@@ -44,17 +48,20 @@ const grouped = new Cached(3000, 60_000);
 /** @type {Cached<Usage | Error | null>} */
 const measured = new Cached(30_000, 120_000);
 
+/** Returns true if the version of the cluster has jobs. @param {{version?: number}} status */
+export const hasJobs = ({ version }) => (version ?? SINCE) >= SINCE;
+
 /** @type {import("./app.js").View} */
 export async function jobs(context) {
   const { path: [name], query, status } = context;
   const title = h("h1", {}, "Jobs");
-  if ((status.version ?? SINCE) < SINCE) return [title, remark(`Jobs need cluster version ${SINCE}.`)];
+  if (!hasJobs(status)) return [title, remark(`Jobs need cluster version ${SINCE}.`)];
   if (name) return [back("jobs"), ...await oneJob(context, name)];
   /** @type {{jobs: Job[], next: string | null} | null} */
   const page = await optional(read(`/v1/jobs?limit=${PAGE}&after=${enc(query.get("after") ?? "")}`));
   if (!page) return [title, tooOld("list jobs")];
   const rows = page.jobs.map((job) => [
-    [namedLink("jobs", job.name), command(job.description)], badge(job.state), [bar(job), h("small", {}, counts(job))],
+    [namedLink("jobs", job.name), command(job.description)], stateOf(job), [bar(job), h("small", {}, counts(job))],
     pace(job) || "–", job.created_at ? relative(job.created_at) : "–",
   ]);
   return [title, h("section", { class: "jobs" },
@@ -73,13 +80,14 @@ async function oneJob(context, name) {
   if (!page) return absent("There is no such job. It may have expired or been removed.");
   const { job } = page;
   return [
-    h("div", { class: "row spread" }, h("h1", {}, `${name} · `, badge(job.state)), actions(job, context)),
+    h("div", { class: "row spread" }, h("h1", {}, `${name} · `, stateOf(job)), actions(job, context)),
     section("Progress",
       job.owner &&
         h("p", {}, "These tasks are the children of ", taskLink(job.owner), ". Cancel that task to stop them."),
       job.description && h("p", {}, h("code", {}, job.description)),
       bar(job), h("p", {}, counts(job)), pace(job) && h("p", {}, pace(job)),
       job.message && h("p", { class: "odd" }, `⚠ The job starts no more tasks: ${job.message}.`),
+      isPaused(job) && remark("The job starts no task until it is resumed. Running tasks go on."),
       job.state === "open" && !job.owner &&
         remark("The job can end only after its client has added all tasks and closed it.")),
     // The place stays when the first task fails, so the form below keeps what a user has typed.
@@ -91,11 +99,27 @@ async function oneJob(context, name) {
 }
 
 /** @param {Job} job */
-function bar(job) {
-  const ended = job.done + job.failed + job.lost;
-  const total = job.is_closed ? job.total : job.expected_tasks;
-  const text = `${number(ended)} of ${number(total ?? job.total)}${total === null ? " so far" : ""}`;
-  return progress(total ? ended / total : null, text);
+const isPaused = (job) => job.is_paused && !job.has_ended;
+
+/** @param {Job} job */
+const stateOf = (job) => badge(isPaused(job) ? "paused" : job.state);
+
+/** Returns a bar with a part for each outcome. At the end, failures take the place of the percentage. @param {Job} job */
+export function bar(job) {
+  const bad = job.failed + job.lost;
+  const ended = job.done + bad;
+  const total = job.is_closed || job.has_ended ? job.total : job.expected_tasks;
+  if (!total) return h("div", { class: "dim" }, `${number(ended)} of ${number(job.total)}`, total === null && " so far");
+  /** @param {string} look @param {number} from @param {number} count */
+  const part = (look, from, count) =>
+    count > 0 && s("rect", { class: look, x: percent(from / total), width: percent(count / total), height: "100%" });
+  const share = (/** @type {number} */ count) => `${number(count)} of ${number(total)}`;
+  return h("div", { class: "progress" },
+    s("svg", { class: "parts", "aria-hidden": "true" },
+      part("good", 0, job.done), part("dim", ended, job.cancelled), part("bad", job.done, bad)),
+    bad > 0 && (job.has_ended || ended === total)
+      ? h("span", { class: "bad" }, `${share(bad)} failed`, job.lost > 0 && " or lost")
+      : [h("span", {}, `${Math.floor((100 * ended) / total)} %`), h("span", { class: "dim" }, share(ended))]);
 }
 
 /** @param {Job} job */
@@ -103,14 +127,15 @@ const counts = (job) => STATES.filter((state) => job[state]).flatMap((state, pla
   [place > 0 && " · ", h("span", { class: "whole" }, badge(state), ` ${number(job[state])}`)]);
 
 /** Returns the rate and the time that is left, as far as they are known. @param {Job} job */
-function pace({ per_second: rate, left_ms: left, has_ended: hasEnded }) {
-  if (!rate || hasEnded) return "";
+function pace({ per_second: rate, left_ms: left, ...job }) {
+  if (!rate || job.has_ended || job.is_paused) return "";
   const speed = rate < 1 ? `one per ${span(1000 / rate)}` : `${number(Number(rate.toPrecision(3)))}/s`;
   return left === null ? speed : `${speed}, ${span(left)} left`;
 }
 
 /** @param {Job} job @param {Context} context */
-function actions({ name, id, kinds, failed, cancelled, lost, has_ended: hasEnded, owner }, { act }) {
+function actions(job, { act, status }) {
+  const { name, id, kinds, failed, cancelled, lost, has_ended: hasEnded, owner } = job;
   if (owner) return null;
   const post = (/** @type {string} */ verb, fields = {}) =>
     change("POST", `/v1/jobs/${enc(name)}/${verb}`, { id, ...fields }, CHANGE_MAX);
@@ -128,10 +153,22 @@ function actions({ name, id, kinds, failed, cancelled, lost, has_ended: hasEnded
     return confirm(`Run ${tasks} again? ${withLost ? LOST_WARNING : ""}`) &&
       act(() => `${counted(retried, "task")} retried`, () => retryAfter(0));
   };
+  const set = (/** @type {string} */ done, /** @type {object} */ settings) =>
+    act(`${name} ${done}`, () => post("settings", { set: settings }));
+  const prioritise = () => {
+    const text = prompt(`Priority of the tasks of ${name}; higher ones start first`, String(job.priority ?? 0))?.trim();
+    // The node refuses a text, whereas NaN would become null and change nothing.
+    return text && set(`has the priority ${text}`, { priority: Number.isFinite(Number(text)) ? Number(text) : text });
+  };
   const mayRetry = kinds.every(mayReplay);
   return may("submitter") && h("div", { class: "row" },
     mayRetry && failed + cancelled > 0 && button("Retry", () => retry(false)),
     mayRetry && lost > 0 && button("Retry with lost tasks", () => retry(true)),
+    !hasEnded && status.version >= STEERED_SINCE && [
+      job.is_paused ? button("Resume", () => set("is resumed", { is_paused: false }))
+        : button("Pause", () => set("is paused", { is_paused: true })),
+      button("Set the priority", prioritise),
+    ],
     !hasEnded && button("Cancel the job", cancel));
 }
 
@@ -175,11 +212,11 @@ function members({ job, tasks, next }, { query, now, go }) {
   const [view, isFiltered] = [`jobs/${enc(job.name)}`, query.has("failed")];
   const hasAll = isFiltered && tasks.length === job.failed + job.lost;
   const jump = (/** @type {Event} */ event) => go(address(view, { from: field(event, "from") }));
+  const shared = sharedLength(tasks.map((task) => (task.kind === "exec" ? commandOf(task) : "")));
   const rows = tasks.map((task) => [
     task.line && task.line !== task.number ? `#${task.number}, line ${task.line}` : `#${task.number}`,
     taskLink(task.id), badge(task.state), durationOf(task, now),
-    [task.summary ? h("code", {}, call(task.kind, task.summary)?.text ?? task.summary) : task.kind,
-      task.message && h("small", {}, shortened(task.message, ERROR_MAX))],
+    [commandLine(commandOf(task), shared) || task.kind, task.message && h("small", {}, errorLine(task.message))],
   ]);
   return h("section", { class: "tasks" },
     h("div", { class: "row spread" },
@@ -188,8 +225,15 @@ function members({ job, tasks, next }, { query, now, go }) {
       h("form", { class: "row", onsubmit: jump },
         h("input", { name: "from", type: "number", min: 1, placeholder: "number", "aria-label": "Number of a task" }),
         h("button", {}, "Go"))),
-    table(["Number", "Task", "State", "Duration", "Input"], rows, "No such tasks."),
+    table(["Number", "Task", "State", "Duration", "Command"], rows, "No such tasks."),
     pages(`#/${view}`, query, "from", next && !hasAll ? String(next) : null));
+}
+
+/** Returns the length of the words before the first difference of commands, or 0 if it is small. @param {string[]} all */
+function sharedLength([first = "", ...others]) {
+  const differs = first.split("").findIndex((letter, place) => others.some((other) => other[place] !== letter));
+  const length = first.lastIndexOf(" ", differs - 1) + 1;
+  return length < SHARED_MIN ? 0 : length;
 }
 
 /** @param {Job} job */
@@ -199,6 +243,7 @@ const details = (job) => section("Details", facts([
   ["Kept", job.owner ? `as long as ${job.owner}`
     : job.expires_at ? `until ${date(job.expires_at)}` : `${span(job.keep_ms)} after its end`],
   ["At once", job.max_running],
+  ["Priority", job.priority?.toString()],
   ["Stops after", job.max_failures && counted(job.max_failures, "failure")],
   ["On failure", hookOf(job)],
 ]));
