@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::numbered::numbered;
 use crate::state::TaskStage;
+use crate::text::plain;
 use crate::types::{NodeId, TaskId, UnixTime};
 
 numbered! {
@@ -54,6 +55,10 @@ numbered! {
         6, V9 => pub key: Option<String>,
         /// The node that has the log of its last attempt.
         7, V9 => pub node: Option<NodeId>,
+        /// The task of whose step it is a child.
+        8, V9 => pub parent: Option<TaskId>,
+        /// True if its steps had children at its end.
+        9, V9 => pub has_children: bool,
     }
 }
 
@@ -84,6 +89,12 @@ numbered! {
         9, V8 => pub until: Option<UnixTime>,
         /// Only tasks that were submitted with this once key, and their replays.
         10, V9 => pub key: Option<String>,
+        /// Only tasks whose [`PastTask::input`] contains this text.
+        11, V9 => pub command: Option<String>,
+        /// Only the children of this task's steps.
+        12, V9 => pub parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        13, V9 => pub roots: bool,
     }
 }
 
@@ -172,16 +183,19 @@ impl From<&PastTask> for Mark {
 }
 
 impl Ending {
-    /// Cuts the input and the texts to the lengths that the history keeps.
+    /// Cuts the input and the texts to the lengths that the history keeps. The texts lose their escape sequences first.
     #[must_use]
     pub fn abridged(self) -> PastTask {
         let Self { mut task, output } = self;
-        let is_in_message = output.is_empty() && task.message.len() > BEGINNING_MAX;
-        let error = if is_in_message { task.message.as_bytes() } else { output.trim_ascii_end() };
-        if !error.is_empty() {
-            // The margin takes a character that the first cut splits.
-            let end = String::from_utf8_lossy(&error[error.len().saturating_sub(2 * END_MAX)..]);
-            task.error = end[end.ceil_char_boundary(end.len().saturating_sub(END_MAX))..].to_owned();
+        let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(END_MAX))..].to_owned();
+        if !task.message.is_empty() {
+            task.message = plain(&task.message).into_owned();
+        }
+        if !output.is_empty() {
+            let last = String::from_utf8_lossy(&output[output.len().saturating_sub(RAW_END_MAX)..]);
+            task.error = end_of(plain(&last).trim_ascii_end());
+        } else if task.message.len() > BEGINNING_MAX {
+            task.error = end_of(&task.message);
         }
         task.message.truncate(task.message.floor_char_boundary(BEGINNING_MAX));
         task.input.truncate(BEGINNING_MAX);
@@ -203,6 +217,9 @@ impl HistorySearch {
             && task.kind.starts_with(&self.prefix)
             && (self.stages.is_empty() || self.stages.contains(&task.stage))
             && self.overlaps(task.ended, task.ended)
+            && (self.parent.is_none() || self.parent == task.parent)
+            && (!self.roots || task.parent.is_none())
+            && self.command.as_deref().is_none_or(|text| String::from_utf8_lossy(&task.input).contains(text))
     }
 
     /// Returns true if the period of the search has one of the dates from `first` to `last`. An unknown date counts as
@@ -240,6 +257,9 @@ const BEGINNING_MAX: usize = 256;
 /// The kept length of an error, in bytes: about a dozen lines.
 const END_MAX: usize = 1_024;
 
+/// The part of an output in which its error is sought, in bytes. Colours and progress bars may take most of it.
+const RAW_END_MAX: usize = 64 * END_MAX;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -260,5 +280,12 @@ mod tests {
         }
         assert_eq!(abridged("short", "").error, "");
         assert!(abridged("binary", vec![0xff_u8; 5_000]).error.len() <= END_MAX);
+    }
+
+    #[test]
+    fn colours_are_removed_before_the_cut() {
+        let red = "\x1b[1;31mno\x1b[0m".repeat(100);
+        let task = abridged(&red, format!("{red}\n\x1b[0m"));
+        assert_eq!((task.message, task.error), ("no".repeat(100), "no".repeat(100)));
     }
 }

@@ -13,7 +13,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::Numbered as _;
-use crate::state::{AttemptReport, Command, MasterCommand, Operation, Outcome, Query, ScheduleOperation, TaskSpec};
+use crate::state::{
+    AttemptReport, Command, MasterCommand, Operation, Outcome, Query, ScheduleOperation, TaskPart, TaskSpec,
+};
 use crate::wire;
 
 /// The version of a cluster, counted from 1.
@@ -175,6 +177,8 @@ impl Query {
         match self {
             Self::TaskHistory(search) => search.fields_since().max(Version::V8),
             Self::NewestWithKey(_)
+            | Self::SearchTasks { .. }
+            | Self::Details(_, TaskPart::Row)
             | Self::FailedTask { .. }
             | Self::FailedHooks { .. }
             | Self::Waits(_)

@@ -21,9 +21,11 @@ impl Judge<'_> {
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
-            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable) => {
+            Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable | TaskPart::Row) => {
                 self.tasks(Observer, tasks)
             }
+            // A parent needs no check, because the client finds only its own tasks, and these name their parents.
+            Query::SearchTasks { search, .. } => search.names().try_for_each(|name| self.need(Observer, Scope::Name(name))),
             Query::Waits(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
@@ -78,7 +80,9 @@ impl Judge<'_> {
             Query::TaskHistory(search) => {
                 let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
                 let mut names = search.names().map(String::as_str).chain(key);
-                names.try_for_each(|name| self.need(Observer, Scope::Name(name)))
+                // Searches for a text would reveal an input piece by piece.
+                let role = if search.command.is_some() { ClientRole::Submitter } else { Observer };
+                names.try_for_each(|name| self.need(role, Scope::Name(name)))
             }
             // A task of another client's kind is left out of the answer.
             Query::TaskWithKey(key) | Query::NewestWithKey(key) => {

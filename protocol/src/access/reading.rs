@@ -116,6 +116,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
     match query {
         Query::List(list) if prefix.starts_with(&*list.prefix) => list.prefix = prefix.into(),
         Query::TaskHistory(search) if prefix.starts_with(&search.prefix) => search.prefix = prefix.into(),
+        Query::SearchTasks { search, .. } if prefix.starts_with(&search.prefix) => search.prefix = prefix.into(),
         Query::Watch(watch) if prefix.starts_with(&*watch.prefix) => watch.prefix = prefix.into(),
         Query::Shards(ShardQuery::Sets(range)) | Query::Actors(ActorQuery::Kinds(range))
             if prefix.starts_with(&range.prefix) =>

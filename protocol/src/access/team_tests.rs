@@ -6,8 +6,8 @@ use super::*;
 use crate::state::Schedule;
 use crate::state::{
     About, Answer, Command, Failing, Limit, LimitOperation, List, MasterCommand, Missed, Offer, OpenSession, Overlap,
-    Put, Query, RightOperation, State, TaskDefinition, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSpec, Timing,
-    WorkerView,
+    Put, Query, RightOperation, State, TaskDefinition, TaskFilter, TaskLimits, TaskPlan, TaskRange, TaskSearch,
+    TaskSpec, Timing, WorkerView,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::{ClusterTime, Incarnation, NodeId, Seq};
@@ -194,6 +194,22 @@ fn a_search_finds_each_own_task_once() {
         after = next;
     }
     assert_eq!(kinds, OWN);
+}
+
+#[test]
+fn conditions_reveal_neither_other_names_nor_inputs() {
+    let state = state_after([Operation::Submit(vec![TaskSpec::new("a/x", "in"), TaskSpec::new("b/x", "in")])]);
+    let query = |search| Query::SearchTasks { search: Box::new(search), range: TaskRange::Before(None), limit: 1 };
+    let (own, _) = read(&state, &team("a/"), query(TaskSearch::default()));
+    assert!(matches!(&own, Answer::Found { tasks, next: None, .. } if tasks[0].kind == "a/x"), "{own:?}");
+    for (job, schedule) in [(Some("b/frames".to_owned()), None), (None, Some("b/nightly".to_owned()))] {
+        assert!(Reading::begin(&team("a/"), query(TaskSearch { job, schedule, ..TaskSearch::default() })).is_err());
+    }
+    for (role, is_allowed) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
+        let search = HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) };
+        let access = Access { role, prefix: String::new() };
+        assert_eq!(Reading::begin(&access, Query::TaskHistory(Box::new(search))).is_ok(), is_allowed);
+    }
 }
 
 #[test]

@@ -30,7 +30,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 140] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 141] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -141,6 +141,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 140] = [
     ("RequestBody::Read::Tasks", Observer, Refused),
     ("RequestBody::Read::NewestTasks", Observer, Refused),
     ("RequestBody::Read::FindTasks", Observer, Refused),
+    ("RequestBody::Read::SearchTasks", Observer, Refused),
     ("RequestBody::Read::Get", Observer, Refused),
     ("RequestBody::Read::List", Observer, Refused),
     ("RequestBody::Read::Watch", Observer, Refused),

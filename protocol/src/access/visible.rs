@@ -4,7 +4,7 @@
 //!
 //! * For its names, every answer is matched without a wildcard. So a new one does not compile before they are considered.
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
-//! * An observer sees no inputs in schedules, jobs and the task history, with or without a prefix.
+//! * An observer sees no inputs in tasks, schedules, jobs and the task history, with or without a prefix.
 
 use std::collections::BTreeSet;
 
@@ -259,6 +259,7 @@ impl Access {
 fn clear_inputs(answer: &mut Answer) {
     match answer {
         Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
+        Answer::Details(found) => found.iter_mut().flatten().for_each(|task| task.input_start = None),
         Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
         Answer::ScheduleDetails(found) => {
             for details in found {

@@ -559,10 +559,15 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::ScheduleDetails(range) => range.check(),
         Query::Jobs(query) => query.check(),
         Query::Steps(query) => query.check(),
+        Query::SearchTasks { search, .. } => search.check(),
         Query::TaskHistory(search) => {
             search.check_known()?;
             check_size(search.stages.len(), STAGES)?;
-            search.names().chain(&search.key).try_for_each(|name| check_size(name.len(), MAX_KEY))
+            search
+                .names()
+                .chain(&search.key)
+                .chain(&search.command)
+                .try_for_each(|name| check_size(name.len(), MAX_KEY))
         }
         Query::TaskWithKey(key) | Query::NewestWithKey(key) => check_size(key.len(), MAX_KEY),
         Query::Waits(tasks) => check_size(tasks.len(), TaskWait::MAX_TASKS),

@@ -143,8 +143,8 @@ pub use self::tasks::{
     AttemptReport, Delivery, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine, KindView, Limit, LimitOperation,
     LimitView, LimitWait, Need, Options, Outcome, Place, PlanView, Progress, Purge, Queue, Rate, ReleaseCause, Replay,
     ReplayChoice, Replayed, ReturnedTasks, Runner, Setbacks, Site, StoppingAttempt, Submitted, TaskDefinition,
-    TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSpec, TaskStage, TaskState, TaskView,
-    Ticket, WaitingTasks, When,
+    TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState,
+    TaskView, Ticket, WaitingTasks, When,
 };
 pub(crate) use self::tasks::{Loss, Submission};
 use self::tokens::Tokens;
@@ -253,7 +253,10 @@ impl State {
             Query::Cancelled => Answer::Count(self.tasks.cancelled()),
             Query::TaskWithKey(key) => self.tasks.find_by_key(key),
             Query::NewestWithKey(key) => self.tasks.find_newest_by_key(key),
-            Query::FindTasks { filter, range, limit } => self.tasks.find(filter, *range, *limit),
+            Query::FindTasks { filter, range, limit } => {
+                self.tasks.find(&TaskSearch::new(filter.clone()), *range, *limit)
+            }
+            Query::SearchTasks { search, range, limit } => self.tasks.find(search, *range, *limit),
             Query::Describe { tasks, with_input } => Answer::Descriptions(self.describe(tasks, *with_input)),
             Query::UsedResources { after } => Answer::UsedResources(self.tasks.used_resources(*after)),
             Query::LaterDemands { prefix } => Answer::LaterDemands(self.tasks.later_demands(prefix)),

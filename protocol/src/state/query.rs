@@ -9,7 +9,7 @@ use super::{Answer, Refused, WorkerView};
 use crate::events::EventsAfter;
 use crate::state::{
     ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, StepQuery,
-    TaskFilter, TaskPart, TaskRange, TokenHash, Watch,
+    TaskFilter, TaskPart, TaskRange, TaskSearch, TokenHash, Watch,
 };
 use crate::task_history::HistorySearch;
 use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
@@ -318,6 +318,15 @@ pub enum Query {
     Erasures {
         /// The number of ranges that the caller has read.
         after: u64,
+    },
+    /// Tasks that meet conditions, also for their origins. Answered with [`Answer::Found`]. Since [`Version::V9`].
+    SearchTasks {
+        /// The conditions.
+        search: Box<TaskSearch>,
+        /// The tasks among which to look, and the order.
+        range: TaskRange,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
     },
 }
 

@@ -71,11 +71,23 @@ impl PackedOptions {
     pub(crate) fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
         let options = self.unpack();
         Options {
-            attached_to: options.attached_to.or_else(|| attached_to(once_key?)).filter(|_| !options.is_detached),
+            attached_to: self.session_for(once_key),
             replay_of: options.replay_of.or_else(|| replayed_task(kind, once_key)),
-            schedule: options.schedule.or_else(|| schedule_of(once_key?).map(str::to_owned)),
+            schedule: self.schedule_for(once_key).map(str::to_owned),
             ..options
         }
+    }
+
+    /// Returns [`Options::attached_to`] of a recorded task without unpacking the list.
+    pub(crate) fn session_for(&self, once_key: Option<&str>) -> Option<SessionId> {
+        let named =
+            self.0.iter().find_map(|it| if let Entry::AttachedTo(session) = it { Some(*session) } else { None });
+        named.or_else(|| attached_to(once_key?)).filter(|_| self.numbered().is_none_or(|options| !options.is_detached))
+    }
+
+    /// Returns [`Options::schedule`] of a recorded task without unpacking the list.
+    pub(crate) fn schedule_for<'a>(&'a self, once_key: Option<&'a str>) -> Option<&'a str> {
+        self.numbered().and_then(|options| options.schedule.as_deref()).or_else(|| schedule_of(once_key?))
     }
 
     /// Returns true if there are none.

@@ -68,7 +68,7 @@ pub use self::types::{
 };
 pub use self::views::details::{TaskDetails, TaskPart};
 pub use self::views::kinds::KindView;
-pub use self::views::search::{TaskFilter, TaskRange};
+pub use self::views::search::{TaskFilter, TaskRange, TaskSearch};
 use super::{Summary, earliest};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;

@@ -9,7 +9,8 @@ use crate::state::tasks::features::reports::Notes;
 use crate::state::tasks::features::schedules::{RunSummary, ScheduleRecord};
 use crate::state::{
     Command, Failing, FailureNotice, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices,
-    Refusal, Replay, ScheduleDefinition, ScheduleDetails, StepRecord, TaskChanges, TaskDetails, WorkerOffer,
+    Refusal, Replay, ScheduleDefinition, ScheduleDetails, StepRecord, TaskChanges, TaskDetails, TaskSearch,
+    WorkerOffer,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
@@ -27,6 +28,7 @@ fn forms_never_change() {
     WorkerOffer::check_fields(&mut forms);
     Notes::check_fields(&mut forms);
     TaskDetails::check_fields(&mut forms);
+    TaskSearch::check_fields(&mut forms);
     waits::TaskWait::check_fields(&mut forms);
     waits::TaskHold::check_fields(&mut forms);
     waits::WorkerGroup::check_fields(&mut forms);

@@ -56,7 +56,7 @@ impl Tasks {
     fn transit(&mut self, id: TaskId, state: TaskState) {
         self.collect_ending(id, &state);
         let stage = state.stage();
-        let (end, is_replayable) = self.records.set_state(id, state, |record, old| {
+        let (end, is_replayable) = self.records.set_state(id, state, self.version, |record, old| {
             self.queues.leave(record, old);
             if old.stage() == TaskStage::Assigned || stage.is_final() {
                 self.reports.end_attempt(id, stage);

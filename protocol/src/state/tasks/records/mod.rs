@@ -26,6 +26,7 @@ use crate::state::compat::PackedOptions;
 use crate::state::digest::Sum;
 use crate::state::{Refused, TaskState};
 use crate::types::TaskId;
+use crate::version::Version;
 
 /// All records. It is read like a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,6 +131,7 @@ impl Records {
         &mut self,
         id: TaskId,
         state: TaskState,
+        version: Version,
         follow: impl FnOnce(&Record, &TaskState) -> T,
     ) -> T {
         let stored = self.all.get_mut(&id).expect("only a recorded task moves");
@@ -137,7 +139,7 @@ impl Records {
         self.counts.attempts += u64::from(matches!(state, TaskState::Assigned { .. }));
         self.counts.results_recorded += u64::from(matches!(state, TaskState::Done { .. }));
         let record = stored.live_mut().expect("a task that has ended stays as it is");
-        let old = record.set_state(state);
+        let old = record.set_state(state, version);
         record.seal(&mut self.digest);
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);

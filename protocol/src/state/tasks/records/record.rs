@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::access::EXEC;
 use crate::state::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
 use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
@@ -24,6 +25,7 @@ use crate::state::{
     Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, Site, TaskSpec, TaskState, TaskView,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
+use crate::version::Version;
 use crate::wire::MAX_VALUE;
 
 /// The record of one task.
@@ -112,8 +114,11 @@ impl Record {
     }
 
     /// Sets the state of the task and returns the previous one.
-    pub(in crate::state::tasks) fn set_state(&mut self, state: TaskState) -> TaskState {
+    pub(in crate::state::tasks) fn set_state(&mut self, state: TaskState, version: Version) -> TaskState {
         if matches!(state, TaskState::Done { .. }) && self.options.job().is_none() {
+            if self.spec.kind == EXEC && version >= Version::V9 {
+                self.keep_input_start();
+            }
             // The input of a successful task is never needed again. The input of a failed task is kept, because a later
             // version may run the task again. So is that of a member of a job, for a retry and a resumed upload.
             self.set_input(Bytes::new());
@@ -214,6 +219,16 @@ impl Record {
     /// Returns the task as its submitter described it.
     pub(in crate::state::tasks) fn spec(&self) -> &TaskSpec {
         &self.spec
+    }
+
+    /// Returns the part of its input that lists show.
+    pub(in crate::state::tasks) fn input_start(&self) -> Option<Box<[u8]>> {
+        self.spec.payload.chunks(MAX_LINE).next().map(Box::from)
+    }
+
+    /// Returns the schedule that has submitted it.
+    pub(in crate::state::tasks) fn schedule(&self) -> Option<&str> {
+        self.options.schedule_for(self.spec.once_key.as_deref())
     }
 
     /// Returns its once key, while no other task can have it.
@@ -390,6 +405,11 @@ impl Record {
         }
         let AttemptPolicy { retries, timeout, backoff, .. } = self.policy();
         Arc::new(TaskSpec { retries, timeout, backoff, ..self.spec().clone() })
+    }
+
+    /// Copies the beginning of the input to the options, because the kind of a command does not say what has run (D53).
+    fn keep_input_start(&mut self) {
+        self.options = Options { input_start: self.input_start(), ..self.options.unpack() }.into();
     }
 
     fn outcome_bytes(&self) -> usize {

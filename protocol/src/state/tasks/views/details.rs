@@ -75,6 +75,10 @@ numbered! {
         34, V9 => pub queued_signals: u32,
         /// True if it pauses without an attempt each minute.
         35, V9 => pub needs_resume: bool,
+        /// The first 256 bytes of its input, also of a done command. Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        37, V9 => pub input_start: Option<Box<[u8]>>,
+        /// True if its steps have children. Only with the same parts.
+        38, V9 => pub has_children: bool,
     }
 }
 
@@ -98,8 +102,10 @@ pub enum TaskPart {
     /// The output, the history and the reasons for a wait.
     View,
     /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or a
-    /// warning. The answer may show other tasks as missing, which spares lists the decoding of their records.
+    /// warning. The answer may show other tasks as missing. Nodes of release 0.8.0 ask for it.
     Notable,
+    /// The beginning of the input, for a row of a list. Since [`Version::V9`].
+    Row,
 }
 
 impl Tasks {
@@ -125,6 +131,7 @@ impl Tasks {
         let record = self.records.get(&task)?.record();
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
+        let kept_start = definition.options.input_start.take();
         if part == TaskPart::Input {
             definition.spec.keep = self.keep_before_purge(task);
             // A client of version 8 would copy these into its replay, because it does not know them.
@@ -160,9 +167,13 @@ impl Tasks {
             is_held,
             ..TaskDetails::new(task, stage, definition)
         };
-        let brief = self.with_steps(brief);
+        let mut brief = self.with_steps(brief);
+        if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
+            brief.input_start = kept_start.or_else(|| record.input_start());
+            brief.has_children = self.workflows.has_children(task);
+        }
         Some(match part {
-            TaskPart::Brief | TaskPart::Notable => brief,
+            TaskPart::Brief | TaskPart::Notable | TaskPart::Row => brief,
             TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),

@@ -5,12 +5,13 @@
 //! * One answer visits a limited number of records, however many there are. It names the last one, and the next search
 //!   continues there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds as _};
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, fitting_page, page_len};
+use crate::numbered::{Numbered as _, numbered};
+use crate::state::bounds::{MAX_KEY, MAX_KIND, MAX_PAGE_BYTES, check_size, fitting_page, page_len};
 use crate::state::tasks::{StoredTask, Tasks};
 use crate::state::{Answer, Refused, TaskStage, TaskView};
 use crate::types::{ClusterTime, TaskId};
@@ -24,6 +25,28 @@ pub struct TaskFilter {
     pub kind: Option<String>,
     /// Only tasks that were submitted at this time or later.
     pub since: Option<ClusterTime>,
+}
+
+numbered! {
+    /// Conditions for tasks and their origins. All given ones must hold.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct TaskSearch {
+        /// The conditions for the stage, the kind and the age.
+        pub filter: TaskFilter,
+    } and {
+        /// Only tasks whose kind begins with this.
+        1, V9 => pub prefix: String,
+        /// Only the present tasks of this job's members, which are those that the job counts.
+        2, V9 => pub job: Option<String>,
+        /// Only runs of this schedule.
+        3, V9 => pub schedule: Option<String>,
+        /// Only the children of this task's steps.
+        4, V9 => pub parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        5, V9 => pub roots: bool,
+        /// Only tasks that wait for an operator after a restore or a recovery.
+        6, V9 => pub held: bool,
+    }
 }
 
 /// The tasks among which a search looks, and its direction.
@@ -44,7 +67,18 @@ impl TaskFilter {
     /// Returns the first of these tasks that meet the conditions, in the direction of the range.
     pub(in crate::state::tasks) fn search<'a>(
         &self,
+        records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
+        range: TaskRange,
+        limit: u32,
+    ) -> Answer {
+        self.search_if(records, |_, _| true, range, limit)
+    }
+
+    /// Does the same with a further condition.
+    fn search_if<'a>(
+        &self,
         mut records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
+        is_meant: impl Fn(TaskId, &StoredTask) -> bool,
         range: TaskRange,
         limit: u32,
     ) -> Answer {
@@ -53,7 +87,8 @@ impl TaskFilter {
         for _ in 0..VISITED_MAX {
             let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
             let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
-            if !self.stages.is_empty() && !self.stages.contains(&stored.stage()) {
+            let has_stage = self.stages.is_empty() || self.stages.contains(&stored.stage());
+            if !has_stage || !is_meant(id, stored) {
                 next = Some(id);
                 continue;
             }
@@ -80,6 +115,19 @@ impl TaskFilter {
     }
 }
 
+impl TaskSearch {
+    /// Returns the names in the conditions.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.job.iter().chain(&self.schedule).chain(&self.filter.kind).chain([&self.prefix])
+    }
+
+    pub(in crate::state) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.filter.check()?;
+        self.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
+    }
+}
+
 impl Tasks {
     /// Returns a task as users see it.
     pub(in crate::state) fn view(&self, id: TaskId) -> Option<TaskView> {
@@ -99,15 +147,26 @@ impl Tasks {
 
     /// Returns the first tasks of a range that meet the conditions. `next` is the last task that was visited if there
     /// may be more.
-    pub(in crate::state) fn find(&self, filter: &TaskFilter, range: TaskRange, limit: u32) -> Answer {
-        if let Err(refused) = filter.check() {
+    pub(in crate::state) fn find(&self, search: &TaskSearch, range: TaskRange, limit: u32) -> Answer {
+        if let Err(refused) = search.check() {
             return Answer::Refused(refused);
         }
         let bounds = match range {
             TaskRange::After(after) => (Bound::Excluded(after), Bound::Unbounded),
             TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
         };
-        filter.search(self.visited(filter, bounds), range, limit)
+        let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
+        let of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
+        // Only the last two conditions decode a record.
+        let is_meant = |id: TaskId, stored: &StoredTask| {
+            job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
+                && of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
+                && (!*roots || self.jobs.parent_of(id).is_none())
+                && (!*held || self.doubts.is_held(id))
+                && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))
+                && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))
+        };
+        filter.search_if(self.visited(filter, bounds), is_meant, range, limit)
     }
 
     /// Returns the task with this once key. A key that has outlived its record finds none.

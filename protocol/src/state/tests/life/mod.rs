@@ -1,6 +1,7 @@
 //! Tests of the rules that version 4 has for the life of a task: options, dates, outside workers, reports, stops, and
 //! turns under a limit. Jobs and steps build on them.
 
+mod commands;
 mod dates;
 mod deadlocks;
 mod depths;

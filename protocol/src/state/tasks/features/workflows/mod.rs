@@ -97,6 +97,8 @@ pub(in crate::state::tasks) struct Workflows {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Size {
     steps: u32,
+    /// The number of those steps that have children.
+    with_children: u32,
     bytes: usize,
 }
 
@@ -189,12 +191,21 @@ impl Workflows {
 
     /// Returns the size of the steps and the queued signals of a task, in bytes. Their names are not included.
     pub(in crate::state::tasks) fn bytes_of(&self, task: TaskId) -> usize {
-        let Size { steps, bytes } = self.size(task);
+        let Size { steps, bytes, .. } = self.size(task);
         steps as usize * STEP_BYTES + bytes + self.inbox.bytes_of(task)
     }
 
     pub(in crate::state::tasks) fn has_steps(&self, task: TaskId) -> bool {
         self.sizes.contains_key(&task)
+    }
+
+    pub(in crate::state::tasks) fn has_children(&self, task: TaskId) -> bool {
+        self.size(task).with_children > 0
+    }
+
+    /// Returns the jobs that have the children of a task's steps. A replay shares them with its original.
+    pub(in crate::state::tasks) fn jobs_of(&self, task: TaskId) -> impl Iterator<Item = JobId> {
+        self.steps_after(task, "").filter_map(|stored| Some(stored.record.children.as_ref()?.job))
     }
 
     fn has_rows(&self, task: TaskId) -> bool {
@@ -248,6 +259,7 @@ impl Workflows {
         self.remove(&key);
         let size = self.sizes.entry(task).or_default();
         (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
+        size.with_children += u32::from(step.has_children());
         self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
         self.listeners.extend(step.open_sources().map(|source| ((task, source), key.1.clone())));
         self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
@@ -259,8 +271,10 @@ impl Workflows {
         let Some(step) = self.steps.remove(key) else { return };
         match self.size(key.0) {
             Size { steps: 1, .. } => self.sizes.remove(&key.0),
-            Size { steps, bytes } => {
-                self.sizes.insert(key.0, Size { steps: steps - 1, bytes: bytes - step.record.outcome_bytes() })
+            Size { steps, with_children, bytes } => {
+                let with_children = with_children - u32::from(step.has_children());
+                let bytes = bytes - step.record.outcome_bytes();
+                self.sizes.insert(key.0, Size { steps: steps - 1, with_children, bytes })
             }
         };
         if let Some(moment) = step.timer() {

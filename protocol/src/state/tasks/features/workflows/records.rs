@@ -227,6 +227,10 @@ impl StepRecord {
 }
 
 impl StoredStep {
+    pub(super) fn has_children(&self) -> bool {
+        self.record.children.as_ref().is_some_and(|children| children.total > 0)
+    }
+
     /// Returns true if an attempt can go on at this step: it has ended, or its next try may begin.
     pub(super) fn is_ready(&self) -> bool {
         self.record.outcome.is_some() || (self.record.tries > 0 && self.until.is_none())

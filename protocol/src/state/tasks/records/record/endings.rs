@@ -78,9 +78,10 @@ impl Tasks {
             TaskState::Cancelled { reason, .. } => (reason.clone(), Bytes::new()),
             _ => Default::default(),
         };
-        let (serial, options) = (self.last_serial() + 1, record.options());
+        let (serial, options) = (self.last_serial() + 1, &record.options);
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
-        let is_chosen = |key: &&str| options.attached_to.is_none() && !is_drawn_key(key, &kind);
+        let is_attached = || options.session_for(record.spec.once_key.as_deref()).is_some();
+        let is_chosen = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
         let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
         let node = record.history.iter().rev().find_map(|line| match line.what {
             HistoryEvent::Assigned(node) => Some(node),
@@ -89,8 +90,10 @@ impl Tasks {
         let task = PastTask {
             key,
             node: node.filter(|_| self.version >= Version::V9),
-            job: options.job.map(|job| (job.name, job.number)),
-            schedule: options.schedule,
+            job: options.job().map(|job| (job.name.clone(), job.number)),
+            schedule: record.schedule().map(str::to_owned),
+            parent: options.parent().filter(|_| options.is_child() && self.version >= Version::V9).map(|it| it.task),
+            has_children: options.has_steps() && self.version >= Version::V9 && self.workflows.has_children(record.id),
             message,
             ..PastTask::new(serial, record.id, kind, state.stage(), record.attempts, None, None, None, None, input)
         };

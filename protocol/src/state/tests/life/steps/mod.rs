@@ -6,6 +6,7 @@ mod ends;
 mod events;
 mod inherited;
 mod limits;
+mod lists;
 mod random;
 mod replays;
 mod restarts;
