@@ -127,10 +127,10 @@ pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> 
     }
     let tasks = match count {
         0 => return Ok(()),
-        1..=DEAD_MAX => counted(count, "task"),
-        _ => format!("more than {DEAD_MAX} tasks"),
+        1..=DEAD_MAX => counted(count, "recent dead task"),
+        _ => format!("more than {DEAD_MAX} recent dead tasks"),
     };
-    let message = format!("{tasks} failed for good or got lost");
+    let message = format!("{tasks}, failed or lost without a replay");
     let hint = "`tenure task dead ls --by-error` shows why; replay or drop them";
     report.add(warning(ProblemCode::DeadTasks, "", message, hint));
     Ok(())

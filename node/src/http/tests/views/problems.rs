@@ -37,7 +37,7 @@ async fn stuck_work_is_reported_with_its_reason_also_without_a_quorum() {
         "critical no worker can run 1 waiting task of the kind `mail`",
         "critical no worker can run 1 waiting task of the kind `render`: none has gpu=yes",
         "warning the kind `bill` is paused, with 1 waiting task",
-        "warning 1 task failed for good or got lost",
+        "warning 1 recent dead task, failed or lost without a replay",
     ];
     assert_eq!(problems(&fixture).await, expected);
     let named = rows(&fixture.get("/v1/problems").await["problems"], &["code", "subject", "task"]);
@@ -84,7 +84,7 @@ async fn a_task_for_later_is_no_emergency_and_many_dead_ones_get_a_round_number(
     }
     let expected = [
         "warning no worker can run 1 waiting task of the kind `mail`",
-        "warning more than 100 tasks failed for good or got lost",
+        "warning more than 100 recent dead tasks, failed or lost without a replay",
     ];
     assert_eq!(problems(&fixture).await[1..], expected);
 }
@@ -281,7 +281,7 @@ async fn a_lost_task_counts_as_dead() {
     let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt, session }));
     fixture.toy.pass(Duration::from_secs(120));
-    assert_eq!(problems(&fixture).await[1..], ["warning 1 task failed for good or got lost"]);
+    assert_eq!(problems(&fixture).await[1..], ["warning 1 recent dead task, failed or lost without a replay"]);
 }
 
 #[tokio::test]
