@@ -1,7 +1,7 @@
 //! Encoding of foca's headers and members.
 //!
 //! The encoding is written by hand for two reasons. A packet is a sequence of parts, and each must be read from the
-//! front of the remaining bytes. And a full packet holds about forty identities, so every byte of an identity counts.
+//! front of the remaining bytes. And a full packet holds about 35 identities, so every byte of an identity counts.
 //! An IPv4 member takes 30 bytes if its links and its gossip share one IP address.
 //!
 //! # Invariants
@@ -90,13 +90,7 @@ impl foca::Codec<Identity> for Codec {
 pub(crate) fn scan(mut packet: &[u8]) -> Result<(Header<Identity>, Vec<Member<Identity>>), CodecError> {
     use foca::Codec as _;
     let header = Codec.decode_header(&mut packet)?;
-    let mut members = Vec::new();
-    if !packet.is_empty() && header.message != Message::Broadcast {
-        // No capacity is reserved from this number, because it may be wrong. The length of the packet limits the loop.
-        for _ in 0..packet.try_get_u16()? {
-            members.push(Codec.decode_member(&mut packet)?);
-        }
-    }
+    let members = take_members(&header.message, &mut packet)?;
     Ok((header, members))
 }
 
@@ -120,6 +114,24 @@ pub(crate) fn with_members(mut packet: &[u8], members: &[Member<Identity>]) -> R
     Ok(changed)
 }
 
+/// Returns the encoded header of a packet, which is a packet itself, and its items.
+///
+/// # Errors
+///
+/// [`CodecError`] if the packet cannot be read.
+pub(crate) fn header_and_items(packet: &[u8]) -> Result<(&[u8], Vec<&[u8]>), CodecError> {
+    use foca::Codec as _;
+    let (mut rest, mut items) = (packet, Vec::new());
+    let message = Codec.decode_header(&mut rest)?.message;
+    let header = &packet[..packet.len() - rest.len()];
+    take_members(&message, &mut rest)?;
+    while !rest.is_empty() {
+        let len = usize::from(rest.try_get_u16()?);
+        items.push(rest.split_off(..len).ok_or(CodecError::Short)?);
+    }
+    Ok((header, items))
+}
+
 /// Returns a packet of foca without items.
 ///
 /// # Errors
@@ -134,6 +146,18 @@ pub(crate) fn compose(header: &Header<Identity>, members: &[Member<Identity>]) -
         Codec.encode_member(member, &mut packet)?;
     }
     Ok(packet)
+}
+
+fn take_members(message: &Message<Identity>, packet: &mut &[u8]) -> Result<Vec<Member<Identity>>, CodecError> {
+    use foca::Codec as _;
+    let mut members = Vec::new();
+    if !packet.is_empty() && *message != Message::Broadcast {
+        // No capacity is reserved from this number, because it may be wrong. The length of the packet limits the loop.
+        for _ in 0..packet.try_get_u16()? {
+            members.push(Codec.decode_member(&mut *packet)?);
+        }
+    }
+    Ok(members)
 }
 
 fn put_message(message: &Message<Identity>, buf: &mut impl BufMut) {

@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * No datagram is longer than [`MAX_DATAGRAM`].
+//! * A node sends no datagram longer than [`MAX_DATAGRAM`], and accepts none longer than [`MAX_ACCEPTED`].
 //! * Arbitrary bytes never cause a panic, and never an allocation that is larger than the datagram allows.
 
 use bytes::Bytes;
@@ -137,7 +137,7 @@ pub(crate) fn wrap_message(cluster: u64, message: &Message) -> Result<Vec<u8>, W
 ///
 /// [`Refused`], which the caller counts.
 pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<Opened<'_>, Refused> {
-    if datagram.len() > MAX_DATAGRAM {
+    if datagram.len() > MAX_ACCEPTED {
         return Err(Refused::Malformed);
     }
     let Some((envelope, body)) = datagram.split_first_chunk::<ENVELOPE>() else {
@@ -154,7 +154,7 @@ pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<Opened<'_>, Refused>
     }
     match *kind {
         GOSSIP => Ok(Opened::Gossip(body)),
-        MESSAGE => wire::decode(body, MAX_BODY).map(Opened::Message).map_err(|_| Refused::Malformed),
+        MESSAGE => wire::decode(body, MAX_ACCEPTED).map(Opened::Message).map_err(|_| Refused::Malformed),
         _ => Err(Refused::Malformed),
     }
 }
@@ -183,8 +183,12 @@ const MESSAGE: u8 = 1;
 /// Length of the envelope in bytes: magic, version, cluster, kind.
 const ENVELOPE: usize = 2 + 1 + 8 + 1;
 
-/// Maximum length of a datagram in bytes. With IPv6 and UDP headers, it is below the MTU of all expected paths.
-pub(crate) const MAX_DATAGRAM: usize = 1400;
+/// Maximum length of a sent datagram in bytes. With IPv6 and UDP headers it has 1,280, the least MTU of IPv6, which
+/// some VPNs use.
+pub(crate) const MAX_DATAGRAM: usize = 1232;
+
+/// Maximum length of a received datagram in bytes. Releases before 0.9 send so much.
+const MAX_ACCEPTED: usize = 1400;
 
 /// Bytes that are reserved for the header and tag of an encrypted datagram.
 pub(crate) const SEAL_ROOM: usize = 48;
@@ -243,6 +247,14 @@ mod tests {
             damaged.truncate(rng.random_range(0..=damaged.len()));
             let _ = open(7, &damaged);
         }
+    }
+
+    #[test]
+    fn a_longer_message_of_an_earlier_release_is_accepted() {
+        let parts = Message::Parts { sums: vec![u32::MAX; 256], wants_reply: true };
+        let datagram = wrap(7, MESSAGE, &wire::encode(&parts, MAX_ACCEPTED).unwrap());
+        assert!(datagram.len() > MAX_DATAGRAM);
+        assert_eq!(open(7, &datagram), Ok(Opened::Message(parts)));
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Engine {
     }
 
     fn send_sums(&mut self, to: SocketAddr, wants_reply: bool, effects: &mut Effects) {
-        let sums = self.sums(self.peers.active().len().next_power_of_two().min(PARTS));
+        let sums = self.sums(self.peers.active().len().next_power_of_two().min(SUMS_MAX));
         self.send_message(to, &Message::Parts { sums, wants_reply }, effects);
     }
 
@@ -57,3 +57,6 @@ impl Engine {
         sums.chunks(PARTS / count).map(|chunk| chunk.iter().fold(0, |all: u32, sum| all ^ sum)).collect()
     }
 }
+
+/// The number of checksums that a node sends at most, so that they fit one datagram.
+pub(super) const SUMS_MAX: usize = PARTS / 2;

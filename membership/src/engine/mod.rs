@@ -288,7 +288,9 @@ impl Engine {
         let (me, is_congested) = (self.me().node, self.is_congested());
         let (withheld, spread): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| is_congested && row.id().node != me);
-        if let Ok(packet) = codec::with_members(packet, &spread) {
+        if packet.len() > packet::MAX_BODY {
+            self.on_long_gossip(packet, spread, is_valid);
+        } else if let Ok(packet) = codec::with_members(packet, &spread) {
             self.broadcasts.lock().backlog = self.foca.custom_broadcast_backlog();
             let outcome = self.foca.handle_data(&packet, &mut self.outbox);
             self.count(outcome);
@@ -305,6 +307,20 @@ impl Engine {
             if self.is_confined() && !was_confined {
                 self.sync_soon(now);
             }
+        }
+    }
+
+    /// Passes a packet of a release before 0.9 to foca in parts, because foca accepts no more than it may send.
+    fn on_long_gossip(&mut self, packet: &[u8], rows: Vec<foca::Member<Identity>>, is_valid: bool) {
+        let Ok((header, items)) = codec::header_and_items(packet) else {
+            self.stats.malformed += 1;
+            return;
+        };
+        let outcome = self.foca.handle_data(header, &mut self.outbox);
+        self.count(outcome);
+        if is_valid {
+            self.apply(rows, true);
+            items.into_iter().for_each(|item| self.add_broadcast(item));
         }
     }
 

@@ -198,7 +198,7 @@ pub(super) fn part_of(node: NodeId) -> usize {
     (mix(node.0) >> PART_SHIFT) as usize
 }
 
-/// Number of parts of a table. Their checksums fit one datagram.
+/// Number of parts of a table. Releases before 0.9 send a checksum for each.
 pub(super) const PARTS: usize = 256;
 
 const PART_SHIFT: u32 = u64::BITS - PARTS.ilog2();
