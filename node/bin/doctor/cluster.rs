@@ -12,6 +12,7 @@ use protocol::version::Version;
 
 use super::clock::{self, Ahead};
 use super::finding::{Finding, Level, list, size};
+use super::limits;
 use super::nodes::{Answer, Nodes};
 
 /// The answers of a cluster.
@@ -51,7 +52,7 @@ impl Seen {
         status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
     }
 
-    /// Judges the answers. With `is_here`, the clock of this machine is compared with those of the nodes.
+    /// Judges the answers. With `is_here`, the clock and the limits of this machine are compared with the cluster.
     pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
         let Self { members, roster, quota, problems, nodes: Nodes { answers, missing } } = self;
         let mut findings = missing;
@@ -59,6 +60,9 @@ impl Seen {
         findings.extend(roster.iter().flat_map(judge_voters));
         findings.extend(roster.iter().flat_map(|roster| judge_seats(&roster.voters, &members)));
         findings.extend(judge_members(&members));
+        if is_here {
+            findings.extend(limits::check_neighbours(members.len() as u64));
+        }
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
         findings.extend(quota.iter().flat_map(judge_quota));
         findings.extend(problems.into_iter().filter_map(judge_store));

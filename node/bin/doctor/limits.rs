@@ -1,4 +1,4 @@
-//! The limits of processes on this machine: open files, and memory.
+//! The limits of this machine: open files, memory, and neighbours.
 
 use sdk::os::open_files;
 
@@ -12,6 +12,12 @@ pub(super) fn check(quota: u64) -> Vec<Finding> {
     let files = judge_files(open_files::limit());
     let memory = platform::system().memory_limit().map(|memory| judge_memory(memory, quota));
     std::iter::once(files).chain(memory).chain(platform::is_portable().then(not_linux)).collect()
+}
+
+/// Names the tables of neighbours that are too small for a cluster with so many nodes.
+pub(super) fn check_neighbours(nodes: u64) -> Vec<Finding> {
+    let limits = platform::system().neighbour_limits();
+    limits.into_iter().filter_map(|(setting, limit)| judge_neighbours(setting, limit, nodes)).collect()
 }
 
 /// Returns the finding for the checks that only Linux allows.
@@ -40,6 +46,19 @@ fn judge_memory(memory: u64, quota: u64) -> Finding {
         .remedy("raise the limit of the container, or `MemoryMax=` of the systemd unit; or lower `tenure quota`")
 }
 
+fn judge_neighbours(setting: &str, limit: u64, nodes: u64) -> Option<Finding> {
+    // Clients, routers and replaced machines have entries, too.
+    let needed = nodes + nodes / 4;
+    (limit < needed).then(|| {
+        Finding::new(Level::Warning, "neighbours", "entries in the table of neighbours", limit.to_string())
+            .should_be(format!("at least {needed}, if the {nodes} nodes share a subnet"))
+            .remedy(format!(
+                "run `sysctl -w {setting}={}` on each node, and add it to /etc/sysctl.d",
+                needed.next_power_of_two()
+            ))
+    })
+}
+
 /// Open files with which a node serves the greatest number of HTTP connections, as in `docs/reference/limits.md`.
 const FILES_FULL: u64 = 22_528;
 
@@ -57,6 +76,12 @@ mod tests {
     fn few_files_mean_few_connections() {
         let levels = [512, 4_096, 22_528].map(|limit| judge_files(limit).level);
         assert_eq!(levels, [Level::Warning, Level::Note, Level::Ok]);
+    }
+
+    #[test]
+    fn a_small_table_of_neighbours_is_named_with_its_setting() {
+        assert_eq!(judge_neighbours("gc_thresh3", 1_024, 800), None);
+        assert!(format!("{:?}", judge_neighbours("gc_thresh3", 1_024, 1_000)).contains("sysctl -w gc_thresh3=2048"));
     }
 
     #[test]

@@ -163,6 +163,14 @@ impl System for Linux {
         group.into_iter().chain(kib(&read("/proc/meminfo"), "MemTotal:")).min()
     }
 
+    fn neighbour_limits(&self) -> Vec<(&'static str, u64)> {
+        let value = |name: &str| {
+            fs::read_to_string(format!("/proc/sys/{}", name.replace('.', "/"))).ok()?.trim().parse::<u64>().ok()
+        };
+        let names = ["net.ipv4.neigh.default.gc_thresh3", "net.ipv6.neigh.default.gc_thresh3"];
+        names.into_iter().filter_map(|name| Some((name, value(name)?))).collect()
+    }
+
     fn gpus(&self) -> usize {
         gpus::count()
     }
