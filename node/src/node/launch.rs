@@ -281,9 +281,9 @@ impl Node {
         let output = node_runtime.output();
         if let Some(output) = &output {
             let logs = task_logs.clone();
-            output.serve(move |asked| {
+            output.serve(move |asked, view| {
                 let logs = logs.clone();
-                async move { logs.read(asked.attempt, asked.offset, asked.wait).await }
+                async move { logs.read_view(asked.attempt, view, asked.offset, asked.wait).await }
             });
         }
         let inside = Arc::new(Inside {

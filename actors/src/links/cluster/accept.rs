@@ -110,7 +110,7 @@ async fn exchange(
         match first {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
             files::MAGIC => return files::accept(shared, stream).await.map(|()| None),
-            output::MAGIC => return output::accept(shared, stream).await.map(|()| None),
+            output::MAGIC | output::VIEW_MAGIC => return output::accept(shared, stream, first).await.map(|()| None),
             stored::MAGIC => return stored::accept(shared, stream).await.map(|()| None),
             _ if redirect(shared, &mut stream, from, first).await? => return Ok(None),
             _ => {}

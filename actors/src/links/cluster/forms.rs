@@ -10,7 +10,9 @@ use tokio::net::{TcpListener, TcpStream};
 use super::credentials::{Question, Reply};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{FileAnswer, FileQuestion, OutputPart, OutputQuestion, StoredAnswer, StoredQuestion, cookie, gateway_name};
+use super::{
+    FileAnswer, FileQuestion, LogView, OutputPart, OutputQuestion, StoredAnswer, StoredQuestion, cookie, gateway_name,
+};
 use crate::links::envelope::Envelope;
 
 #[tokio::test]
@@ -23,6 +25,7 @@ async fn forms_never_change() {
     forms.check::<Question>("Question");
     forms.check::<Reply>("Reply");
     forms.check::<OutputQuestion>("OutputQuestion");
+    forms.check::<LogView>("LogView");
     forms.check::<OutputPart>("OutputPart");
     forms.check::<StoredQuestion>("StoredQuestion");
     forms.check::<StoredAnswer>("StoredAnswer");

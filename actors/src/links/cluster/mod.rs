@@ -38,7 +38,7 @@ pub use self::gate::JoinGate;
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
-pub use self::output::{Output, OutputPart, OutputQuestion};
+pub use self::output::{LogView, Output, OutputPart, OutputQuestion};
 use self::session::{GatewayWire, LinkGateway, gateway_name};
 pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
 use super::table::{Newcomer, Table, next_generation};

@@ -5,7 +5,7 @@
 //!
 //! 1. The caller sends four bytes that announce the request. With a secret, a TLS handshake follows.
 //! 2. Both sides send a hello, and judge that of the other side as for a link.
-//! 3. The caller sends its question, and gets the next part as soon as there is one.
+//! 3. The caller sends its question, with a [`LogView`] if it has announced one, and gets the next part as soon as there is one.
 //!
 //! # Invariants
 //!
@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::version::Version;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -28,7 +29,7 @@ use tokio::time::timeout;
 
 use super::hello::{self, Answer, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, stream};
+use super::{Shared, Stream, stream};
 use crate::links::{Refusal, Role};
 
 /// A request for the next part of an attempt's output.
@@ -40,6 +41,33 @@ pub struct OutputQuestion {
     pub offset: u64,
     /// The longest time to wait for output.
     pub wait: Duration,
+}
+
+/// The selection from a log to which an [`OutputQuestion`] refers. The default is the whole log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogView {
+    /// Only this stream of a command, with positions of its own.
+    pub stream: Option<Stream>,
+    /// The part begins at most so many bytes before the present end.
+    pub tail_bytes: Option<u64>,
+}
+
+impl LogView {
+    /// The cluster version from which all nodes understand other views than the default.
+    pub const SINCE: Version = Version::V9;
+
+    /// Creates a view.
+    #[must_use]
+    pub fn new(stream: Option<Stream>, tail_bytes: Option<u64>) -> Self {
+        Self { stream, tail_bytes }
+    }
+
+    /// Returns the position at which the view begins, in a log that ends at `end`.
+    #[must_use]
+    pub fn start(self, end: u64) -> u64 {
+        end.saturating_sub(self.tail_bytes.unwrap_or(end))
+    }
 }
 
 /// A part of the output of an attempt.
@@ -65,7 +93,7 @@ pub(super) struct Exchange {
     handshakes: Semaphore,
 }
 
-type Source = Box<dyn Fn(OutputQuestion) -> Pin<Box<dyn Future<Output = OutputPart> + Send>> + Send + Sync>;
+type Source = Box<dyn Fn(OutputQuestion, LogView) -> Pin<Box<dyn Future<Output = OutputPart> + Send>> + Send + Sync>;
 
 impl Default for Exchange {
     fn default() -> Self {
@@ -83,11 +111,11 @@ impl Exchange {
 
 impl Output {
     /// Answers the questions of other nodes with this function. Only the first call counts.
-    pub fn serve<F>(&self, source: impl Fn(OutputQuestion) -> F + Send + Sync + 'static)
+    pub fn serve<F>(&self, source: impl Fn(OutputQuestion, LogView) -> F + Send + Sync + 'static)
     where
         F: Future<Output = OutputPart> + Send + 'static,
     {
-        drop(self.0.output.source.set(Box::new(move |question| Box::pin(source(question)))));
+        drop(self.0.output.source.set(Box::new(move |question, view| Box::pin(source(question, view)))));
     }
 
     /// Asks the node at this address.
@@ -95,10 +123,20 @@ impl Output {
     /// # Errors
     ///
     /// The reason why there is no answer, in words.
-    pub async fn read(&self, node: NodeId, addr: SocketAddr, question: OutputQuestion) -> Result<OutputPart, String> {
+    pub async fn read(
+        &self,
+        node: NodeId,
+        addr: SocketAddr,
+        question: OutputQuestion,
+        view: LogView,
+    ) -> Result<OutputPart, String> {
+        let has_view = view != LogView::default();
         let ask = async {
-            let mut stream = self.connect(MAGIC, node, addr).await?;
+            let mut stream = self.connect(if has_view { VIEW_MAGIC } else { MAGIC }, node, addr).await?;
             hello::write(&mut stream, &question).await?;
+            if has_view {
+                hello::write(&mut stream, &view).await?;
+            }
             stream.read_long(PART_MAX).await
         };
         within(question.wait.min(WAIT_MAX) + TIMEOUT, ask).await
@@ -150,11 +188,12 @@ pub(super) async fn greet(
 }
 
 /// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
-pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()> {
+pub(super) async fn accept(shared: &Shared, stream: TcpStream, magic: [u8; 4]) -> io::Result<()> {
     let Some((mut stream, _)) = greet(shared, stream, &[Role::Node]).await? else { return Ok(()) };
     let question: OutputQuestion = hello::read(&mut stream).await?;
+    let view: LogView = if magic == VIEW_MAGIC { hello::read(&mut stream).await? } else { LogView::default() };
     let (Some(source), Some(place)) = (shared.output.source.get(), shared.output.place()) else { return Ok(()) };
-    let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question });
+    let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question }, view);
     shared.spawn(async move {
         let part = part.await;
         // If the caller has left, the answer is not needed.
@@ -166,6 +205,9 @@ pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()>
 
 /// The first bytes of a request for output.
 pub(super) const MAGIC: [u8; 4] = *b"TENO";
+
+/// The same for a request with a [`LogView`].
+pub(super) const VIEW_MAGIC: [u8; 4] = *b"TENV";
 
 /// The longest encoded part, in bytes.
 pub(super) const PART_MAX: usize = 1 << 20;

@@ -24,7 +24,7 @@ use super::{Shared, hello};
 use crate::links::Role;
 
 /// One of the two outputs of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stream {
     /// The standard output.
     Stdout,

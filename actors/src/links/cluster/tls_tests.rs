@@ -252,10 +252,12 @@ async fn only_members_read_the_output_of_the_node_that_they_expect() {
     let bytes = Bytes::from(vec![7; 256 << 10]);
     let part = OutputPart { offset: 3, bytes, is_last: true };
     let served = part.clone();
-    a.output().unwrap().serve(move |_| std::future::ready(served.clone()));
+    a.output().unwrap().serve(move |_, _| std::future::ready(served.clone()));
     let attempt = protocol::Attempt { task: protocol::TaskId(1), number: 1 };
     let question = OutputQuestion { attempt, offset: 3, wait: Duration::ZERO };
-    let read = async |from: &Node, node| from.0.output().unwrap().read(NodeId(node), a.address(), question).await;
+    let read = async |from: &Node, node| {
+        from.0.output().unwrap().read(NodeId(node), a.address(), question, LogView::default()).await
+    };
 
     let member = secure(2, &keys).await;
     assert!(read(&member, 1).await == Ok(part));

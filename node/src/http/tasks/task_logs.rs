@@ -9,6 +9,7 @@
 //! | `follow` | the same, and then all further output until the attempt has ended |
 //! | `wait=30s` | the next part of limited size, as soon as there is any; `x-last` if the attempt has ended and nothing follows |
 //! | `attempt=2`, `offset=100` | another attempt than the last one; a position in its output |
+//! | `tail_bytes=100`, `stream=stdout` | only the end of the output; only one stream |
 //!
 //! # Invariants
 //!
@@ -19,7 +20,7 @@
 use std::io;
 use std::time::Duration;
 
-use actors::links::cluster::OutputQuestion;
+use actors::links::cluster::{LogView, OutputQuestion, Stream};
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
 use api::tasks::task::{self, LogsQuery};
@@ -49,11 +50,12 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) -> Answer {
     let id = task_id(&id)?;
     let (offset, wait) = (query.offset.unwrap_or_default(), query.wait);
+    let view = LogView::new(query.stream.as_deref().map(stream_named).transpose()?, query.tail_bytes);
     let client = state.client(&headers);
     let source = Source::find(state, client, id, query.attempt).await?;
     let attempt = source.attempt;
     if let Some(wait) = wait {
-        let part = source.part(offset, wait.min(WAIT_MAX)).await?;
+        let part = source.part(view, offset, wait.min(WAIT_MAX)).await?;
         let is_last = part.is_last;
         let mut response = (about_output(attempt, part.offset), part.bytes).into_response();
         if is_last {
@@ -62,10 +64,19 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
         return Ok(response);
     }
     let place = source.state.streams.take()?;
-    let first = source.part(offset, Duration::ZERO).await?;
+    let first = source.part(view, offset, Duration::ZERO).await?;
     let head = about_output(attempt, first.offset);
-    let sending = Sending { source, part: first, is_followed: query.follow, _place: place };
+    let sending = Sending { source, stream: view.stream, part: first, is_followed: query.follow, _place: place };
     Ok((head, UNBUFFERED, Body::from_stream(stream::try_unfold(sending, Sending::step))).into_response())
+}
+
+fn stream_named(name: &str) -> Result<Stream, Diagnostic> {
+    match name {
+        "stdout" => Ok(Stream::Stdout),
+        "stderr" => Ok(Stream::Stderr),
+        _ => Err(Diagnostic::new(Code::Usage, format!("`{}` is not a stream", name.escape_debug()))
+            .hint("use `stdout` or `stderr`")),
+    }
 }
 
 /// Returns the attempt with this number, or the last one.
@@ -167,21 +178,24 @@ impl Source {
 
     /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
     /// expired.
-    async fn part(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+    async fn part(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
         // A copy has only the end of a long log. For the rest, a slow node gets all of its time.
         let early_copy = async {
             tokio::time::sleep(wait + SLOW_AFTER).await;
-            self.copy(offset).await.filter(|part| part.offset <= offset)
+            self.copy(view, offset)
+                .await
+                .filter(|part| part.offset <= offset || view.tail_bytes == Some(part.bytes.len() as u64))
         };
         let original = tokio::select! {
-            original = self.original(offset, wait) => original,
+            original = self.original(view, offset, wait) => original,
             Some(part) = early_copy => return Ok(part),
         };
-        let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (offset == 0 || part.offset > offset);
+        let has_gap = |part: &Part| part.offset > offset && view.tail_bytes != Some(0);
+        let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (part.offset == 0 || has_gap(part));
         if original.as_ref().is_ok_and(|part| !is_missing(part)) {
             return original;
         }
-        match self.copy(offset).await {
+        match self.copy(view, offset).await {
             Some(part) => Ok(part),
             None if self.has_record || original.is_err() => original,
             None => Err(Diagnostic::new(Code::NotFound, format!("no log of {} is stored", self.attempt))
@@ -189,14 +203,16 @@ impl Source {
         }
     }
 
-    /// Reads from the copy that the log has if the attempt has failed.
-    async fn copy(&self, offset: u64) -> Option<Part> {
-        let file = self.state.node.files()?.failed_log(self.attempt);
-        log_part(tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??, offset)
+    /// Reads from the copy that the log has if the attempt has failed. A single stream has none.
+    async fn copy(&self, view: LogView, offset: u64) -> Option<Part> {
+        let file = self.state.node.files().filter(|_| view.stream.is_none())?.failed_log(self.attempt);
+        let file = tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??;
+        let whole = log_part(file.clone(), 0)?;
+        log_part(file, offset.max(view.start(whole.offset + whole.bytes.len() as u64)))
     }
 
     /// Reads at the node that ran the attempt.
-    async fn original(&self, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+    async fn original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
         let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
         // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
         let stopping = async {
@@ -207,9 +223,10 @@ impl Source {
         };
         let read = async {
             if node == state.node.identity().node {
-                return Ok(state.node.task_logs().read(*attempt, offset, wait).await);
+                return Ok(state.node.task_logs().read_view(*attempt, view, offset, wait).await);
             }
-            self.read_there(node, OutputQuestion { attempt: *attempt, offset, wait }).await
+            self.read_there(node, OutputQuestion { attempt: *attempt, offset, wait }, self.understood(view).await?)
+                .await
         };
         let part = tokio::select! {
             part = read => part?,
@@ -218,15 +235,26 @@ impl Source {
         let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
         if has_none && self.has_record && self.is_granted().await? {
             // The node has not begun the attempt, or its end is not recorded yet.
-            tokio::time::sleep(LOOK.min(wait)).await;
+            state.answer(self.client.wait(attempt.task, LOOK.min(wait))).await?;
             return Ok(Part::default());
         }
         Ok(part)
     }
 
+    /// Returns a view that all nodes understand. The whole log may replace its tail, since the answer has its position.
+    async fn understood(&self, view: LogView) -> Result<LogView, Diagnostic> {
+        let client = self.state.node.client();
+        if view.stream.is_some() {
+            self.state.answer(client.require(LogView::SINCE)).await?;
+        } else if view.tail_bytes.is_some() && !self.state.answer(client.speaks(LogView::SINCE)).await? {
+            return Ok(LogView::default());
+        }
+        Ok(view)
+    }
+
     /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask the
     /// same one.
-    async fn read_there(&self, node: NodeId, question: OutputQuestion) -> Result<Part, Diagnostic> {
+    async fn read_there(&self, node: NodeId, question: OutputQuestion, view: LogView) -> Result<Part, Diagnostic> {
         let members = self.state.node.members();
         let (attempt, name) = (self.attempt, name_of(&members, node));
         let gone = |why| {
@@ -244,7 +272,7 @@ impl Source {
             (Presence::Left, _) => Err(gone("has left the cluster")),
             (Presence::Unreachable, _) | (_, None) => Err(gone("does not answer")),
             (Presence::Alive | Presence::Suspect, Some(output)) => {
-                let part = output.read(node, member.link, question).await;
+                let part = output.read(node, member.link, question, view).await;
                 part.map_err(|why| {
                     let error = gone("does not answer").cause(why);
                     if self.has_result { error } else { error.hint("try again when it is back") }
@@ -264,6 +292,7 @@ impl Source {
 /// Output that is being sent.
 struct Sending {
     source: Source,
+    stream: Option<Stream>,
     /// The part to send next.
     part: Part,
     is_followed: bool,
@@ -284,8 +313,9 @@ impl Sending {
                 return Ok(None);
             }
             let wait = if self.is_followed { TURN } else { Duration::ZERO };
+            let view = LogView::new(self.stream, None);
             // An error breaks the connection. The client has all output before it.
-            self.part = self.source.part(offset, wait).await.map_err(|error| io::Error::other(error.message))?;
+            self.part = self.source.part(view, offset, wait).await.map_err(|error| io::Error::other(error.message))?;
             if self.source.state.stopping.is_cancelled() {
                 return Err(io::Error::other("this node is stopping"));
             }

@@ -1,5 +1,7 @@
 //! Tests of the output of tasks.
 
+use sdk::handler::outputs::Stream;
+
 use super::*;
 
 impl Fixture {
@@ -36,6 +38,30 @@ async fn the_output_of_a_task_comes_while_it_runs() {
         let all = fixture.once(Request::get(format!("/v1/tasks/{}/logs{parameters}", attempt.task))).await.unwrap();
         assert_eq!(&all.body[..], b"one\ntwo\n", "{parameters}");
     }
+}
+
+#[tokio::test]
+async fn a_client_reads_the_end_of_the_output_or_one_stream() {
+    let fixture = fixture();
+    let attempt = fixture.assigned().await;
+    let log = fixture.task_logs.begin(attempt);
+    for (stream, text) in [(Stream::Stdout, b"ab"), (Stream::Stderr, b"XY"), (Stream::Stdout, b"cd")] {
+        log.with_stream(Some(stream)).write_now(text);
+    }
+    log.close();
+    let read = |query: &str| fixture.once(Request::get(format!("/v1/tasks/{}/logs?{query}", attempt.task)));
+    for (query, offset, text) in [
+        ("follow", "0", "abXYcd"),
+        ("tail_bytes=3", "3", "Ycd"),
+        ("tail_bytes=0", "6", ""),
+        ("tail_bytes=9&offset=1", "1", "bXYcd"),
+        ("stream=stderr", "0", "XY"),
+        ("stream=stdout&tail_bytes=3", "1", "bcd"),
+    ] {
+        let reply = read(query).await.unwrap();
+        assert_eq!((reply.header("x-offset"), &reply.body[..]), (Some(offset), text.as_bytes()), "{query}");
+    }
+    assert_eq!(read("stream=both").await.unwrap_err().code, Code::Usage);
 }
 
 #[tokio::test]

@@ -13,7 +13,8 @@ query! {
         follow: bool,
         /// Only the next part, as soon as there is any. `X-Last` says that nothing follows.
         wait: Option<Duration>,
-        /// Begin at most so many bytes before the present end. `X-Offset` says where.
+        /// Begin at most so many bytes before the present end. `X-Offset` says where. Before cluster version 9, the log
+        /// of another node begins at `offset`.
         tail_bytes: Option<u64>,
         /// Only `stdout` or `stderr`, with positions in that stream. Only a command with `split_log` has them.
         stream: Option<String>,

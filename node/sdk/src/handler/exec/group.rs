@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, future};
 use platform::Linger;
 use protocol::worker::LAST_WORDS;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -20,6 +20,7 @@ use super::leader::{Leader, Outputs};
 use super::meter::{Excess, Meter};
 use super::place::Place;
 use super::written::{Printed, Written};
+use crate::handler::outputs::Stream;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
@@ -29,6 +30,8 @@ pub(super) struct Group {
     pub(super) background: Background,
     /// Its temporary folder lasts as long as the group.
     pub(super) place: Place,
+    /// See [`Order::split_log`](super::Order::split_log).
+    pub(super) is_split: bool,
 }
 
 /// The treatment of the other processes when the child has ended by itself.
@@ -73,8 +76,12 @@ impl Group {
             is_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
         };
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
-        let stdout = written.stdout.read(&mut outputs.stdout, &log, &self.leader);
-        let stderr = written.stderr.read(&mut outputs.stderr, &log, &self.leader);
+        let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
+        let (stdout_log, stderr_log) = (log_of(Stream::Stdout), log_of(Stream::Stderr));
+        // A client that reads only the streams must learn of a missing folder, too.
+        let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
+        let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);
+        let stderr = written.stderr.read(note.as_bytes().chain(&mut outputs.stderr), &stderr_log, &self.leader);
         let read = future::try_join(
             stdout.inspect(|_| open.send_modify(|open| open.stdout_open = false)),
             stderr.inspect(|_| open.send_modify(|open| open.stderr_open = false)),

@@ -48,6 +48,9 @@ pub struct Order {
     /// True if the result needs only the last lines of a stdout that is in a file. Needs cluster version 8.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub short_result: bool,
+    /// True if the node also keeps a log of each stream, for a client that prints them live. Needs cluster version 9.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub split_log: bool,
 }
 
 impl Order {

@@ -151,7 +151,9 @@ impl Runner {
     ) -> Result<Started, TaskError> {
         let place = self.grounds.get_or_init(|| Grounds::around(self.data.as_deref())).place(order)?;
         place.apply(&mut command);
-        place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
+        if !order.split_log {
+            place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
+        }
         let (leader, input, outputs) = Leader::start(command, has_resources, self.janitor(), abort)
             .map_err(|error| self.refusal(order, &error, log))?;
         let background = match (order.keep_background, has_resources) {
@@ -159,7 +161,7 @@ impl Runner {
             (true, false) => Background::Kept,
             (true, true) => Background::Awaited,
         };
-        Ok((Group { leader, background, place }, (input, outputs)))
+        Ok((Group { leader, background, place, is_split: order.split_log }, (input, outputs)))
     }
 
     /// Returns the failure of a command that could not be started.

@@ -8,6 +8,7 @@
 //!
 //! * A slow or full disk fails no attempt and delays none for longer than `TIMEOUT` at a time. The output that could
 //!   not be stored is replaced by a line with its length.
+//! * A stream that is also kept apart has only its own bytes, each at its true position. A loss there is a gap.
 //! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
 //! * The files of tasks give way to the log ([`spare`]), also while no attempt writes.
@@ -25,11 +26,12 @@ use std::time::{Duration, Instant};
 
 use actors::Fatal;
 pub use actors::links::cluster::OutputPart as Part;
+use actors::links::cluster::{LogView, Stream};
 use actors::store::spare::{self, Shortage, Worth};
 use bytes::Bytes;
 use protocol::{Attempt, TaskId};
 pub use table::Limits;
-use table::{Found, Table};
+use table::{Found, LogId, Table};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// The output of the attempts of a node. Cheap to clone.
@@ -56,6 +58,8 @@ struct Source {
     state: watch::Sender<State>,
     /// The position of the next output. Once there is output, only the thread that writes changes it.
     position: AtomicU64,
+    /// The number of bytes so far in each [`Stream`] that is kept apart.
+    streams: [AtomicU64; 2],
     /// The number of bytes that were lost since the last output that was stored.
     lost: AtomicU64,
     /// True if the disk was too slow for the last output.
@@ -74,12 +78,18 @@ struct State {
 struct Order {
     source: Arc<Source>,
     bytes: Bytes,
+    /// The stream that gets the bytes, too, and their position in it.
+    copy: Option<(Stream, u64)>,
     _room: OwnedSemaphorePermit,
 }
 
 /// The output of one running attempt. Without a node, as in tests, it is dropped. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct AttemptLog(Option<(TaskLogs, Arc<Source>)>);
+pub struct AttemptLog {
+    target: Option<(TaskLogs, Arc<Source>)>,
+    /// The stream that gets the output, too.
+    stream: Option<Stream>,
+}
 
 impl TaskLogs {
     /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
@@ -98,15 +108,20 @@ impl TaskLogs {
         if !self.store.limits.allow_any() {
             return AttemptLog::default();
         }
-        let (position, lost, is_slow) = Default::default();
+        let (position, streams, lost, is_slow) = Default::default();
         let state = watch::Sender::new(State::default());
-        let source = Arc::new(Source { attempt, state, position, lost, is_slow });
+        let source = Arc::new(Source { attempt, state, position, streams, lost, is_slow });
         self.store.running().insert(attempt, Arc::clone(&source));
-        AttemptLog(Some((self.clone(), source)))
+        AttemptLog { target: Some((self.clone(), source)), stream: None }
     }
 
     /// Returns output from this position on, as soon as there is any, or the attempt has ended, or the wait has expired.
     pub async fn read(&self, attempt: Attempt, offset: u64, wait: Duration) -> Part {
+        self.read_view(attempt, LogView::default(), offset, wait).await
+    }
+
+    /// Does the same for one stream of the output, or for its end.
+    pub async fn read_view(&self, attempt: Attempt, mut view: LogView, mut from: u64, wait: Duration) -> Part {
         let mut state = self.store.running().get(&attempt).map(|source| source.state.subscribe());
         let mut expiry = std::pin::pin!(tokio::time::sleep(wait));
         let mut is_expired = wait.is_zero();
@@ -114,12 +129,15 @@ impl TaskLogs {
             // The state comes first. So the data is complete if the attempt had ended.
             let has_ended = state.as_mut().is_none_or(|state| state.borrow_and_update().has_ended());
             let store = Arc::clone(&self.store);
-            let found = tokio::task::spawn_blocking(move || store.table().read(attempt, offset, PART_MAX)).await;
+            let found = tokio::task::spawn_blocking(move || store.read(attempt, view, from)).await;
             // This fails only if the process is ending.
-            let Found { offset, bytes, is_end } = found.unwrap_or(Found { offset, bytes: Bytes::new(), is_end: false });
+            let Found { offset, bytes, is_end } =
+                found.unwrap_or(Found { offset: from, bytes: Bytes::new(), is_end: false });
             if !bytes.is_empty() || has_ended || is_expired {
                 return Part { offset, bytes, is_last: has_ended && is_end };
             }
+            // The start of a tail must not move with the end.
+            (from, view.tail_bytes) = (offset, None);
             let Some(news) = &mut state else { continue };
             tokio::select! {
                 // The sender is gone when all output is stored.
@@ -137,7 +155,8 @@ impl TaskLogs {
             let _ = tokio::time::timeout(TAIL_TIMEOUT, stored).await;
         }
         let store = Arc::clone(&self.store);
-        let found = tokio::task::spawn_blocking(move || store.table().tail(attempt, PART_MAX)).await.ok()??;
+        let found =
+            tokio::task::spawn_blocking(move || store.table().tail(LogId::whole(attempt), PART_MAX)).await.ok()??;
         Some(Part { offset: found.offset, bytes: found.bytes, is_last: true })
     }
 
@@ -178,8 +197,13 @@ impl Store {
         }
     }
 
+    fn read(&self, attempt: Attempt, view: LogView, offset: u64) -> Found {
+        let (table, log) = (self.table(), LogId { attempt, stream: view.stream });
+        table.read(log, offset.max(view.start(table.end(log))), PART_MAX)
+    }
+
     /// Stores output. Called on the thread that writes.
-    fn write(&self, Order { source, bytes, _room }: Order) {
+    fn write(&self, Order { source, bytes, copy, _room }: Order) {
         let lost = source.lost.swap(0, Ordering::Relaxed);
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
@@ -189,6 +213,10 @@ impl Store {
         } else if !self.append(&source, 0, &bytes) {
             source.lost.fetch_add(len, Ordering::Relaxed);
         }
+        if let Some((stream, at)) = copy {
+            // A reader notices the gap.
+            let _ = self.table().append(LogId { attempt: source.attempt, stream: Some(stream) }, at, &bytes);
+        }
         source.state.send_modify(|state| state.waiting -= 1);
         self.forget(&source);
     }
@@ -196,7 +224,7 @@ impl Store {
     /// Stores bytes after a gap of this length. Returns true if that has succeeded.
     fn append(&self, source: &Source, gap: u64, bytes: &[u8]) -> bool {
         let at = source.position.load(Ordering::Relaxed) + gap;
-        let stored = self.table().append(source.attempt, at, bytes);
+        let stored = self.table().append(LogId::whole(source.attempt), at, bytes);
         match &stored {
             Ok(()) => source.position.store(at + bytes.len() as u64, Ordering::Relaxed),
             Err(error) => {
@@ -235,9 +263,15 @@ impl State {
 }
 
 impl AttemptLog {
+    /// Returns a writer whose output is also kept apart, as this stream.
+    #[must_use]
+    pub fn with_stream(&self, stream: Option<Stream>) -> Self {
+        Self { target: self.target.clone(), stream }
+    }
+
     /// Stores output. Waits for a slow disk, at most for `TIMEOUT`.
     pub(crate) async fn write(&self, bytes: &[u8]) {
-        let Some((logs, source)) = &self.0 else { return };
+        let Some((logs, source)) = &self.target else { return };
         for chunk in bytes.chunks(CHUNK_MAX) {
             let room = match logs.room(chunk) {
                 None if !source.is_slow.load(Ordering::Relaxed) => {
@@ -246,42 +280,42 @@ impl AttemptLog {
                 }
                 room => room,
             };
-            source.send(logs, chunk, room);
+            source.send(logs, self.stream, chunk, room);
         }
     }
 
     /// Stores output without waiting.
     pub fn write_now(&self, bytes: &[u8]) {
-        let Some((logs, source)) = &self.0 else { return };
-        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, chunk, logs.room(chunk)));
+        let Some((logs, source)) = &self.target else { return };
+        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, self.stream, chunk, logs.room(chunk)));
     }
 
     /// Returns true if the attempt has written any output.
     #[must_use]
     pub fn has_output(&self) -> bool {
-        self.0.as_ref().is_some_and(|(_, source)| source.state.borrow().has_output)
+        self.target.as_ref().is_some_and(|(_, source)| source.state.borrow().has_output)
     }
 
     /// Begins the output at this position, because another node has what came before. Call it before any output.
     pub fn begin_at(&self, position: u64) {
-        if let Some((_, source)) = &self.0 {
+        if let Some((_, source)) = &self.target {
             source.position.store(position, Ordering::Relaxed);
         }
     }
 
     /// Notes that output is missing at this place.
     pub fn skip(&self, count: u64) {
-        if let Some((_, source)) = &self.0 {
+        if let Some((_, source)) = &self.target {
             source.lost.fetch_add(count, Ordering::Relaxed);
         }
     }
 
     /// Ends the output. Later output is dropped.
     pub fn close(&self) {
-        if let Some((logs, source)) = &self.0 {
+        if let Some((logs, source)) = &self.target {
             if source.lost.load(Ordering::Relaxed) > 0 {
                 // The note about it comes with the next output.
-                source.send(logs, &[], logs.room(&[]));
+                source.send(logs, None, &[], logs.room(&[]));
             }
             source.state.send_modify(|state| state.is_closed = true);
             logs.store.forget(source);
@@ -291,7 +325,7 @@ impl AttemptLog {
 
 impl std::fmt::Debug for AttemptLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("AttemptLog").field(&self.0.as_ref().map(|(_, source)| source.attempt)).finish()
+        f.debug_tuple("AttemptLog").field(&self.target.as_ref().map(|(_, source)| source.attempt)).finish()
     }
 }
 
@@ -303,10 +337,18 @@ impl TaskLogs {
 
 impl Source {
     /// Passes output to the thread that writes, or counts it as lost if there is no room.
-    fn send(self: &Arc<Self>, logs: &TaskLogs, chunk: &[u8], room: Option<OwnedSemaphorePermit>) {
+    fn send(
+        self: &Arc<Self>,
+        logs: &TaskLogs,
+        stream: Option<Stream>,
+        chunk: &[u8],
+        room: Option<OwnedSemaphorePermit>,
+    ) {
+        let len = chunk.len() as u64;
+        let copy = stream.map(|stream| (stream, self.streams[stream as usize].fetch_add(len, Ordering::Relaxed)));
         self.is_slow.store(room.is_none(), Ordering::Relaxed);
         let Some(room) = room else {
-            self.lost.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            self.lost.fetch_add(len, Ordering::Relaxed);
             return;
         };
         let is_open = self.state.send_if_modified(|state| {
@@ -316,7 +358,8 @@ impl Source {
         });
         if is_open {
             // The thread ends only after the last sender.
-            let _ = logs.orders.send(Order { source: Arc::clone(self), bytes: chunk.to_vec().into(), _room: room });
+            let _ =
+                logs.orders.send(Order { source: Arc::clone(self), bytes: chunk.to_vec().into(), copy, _room: room });
         }
     }
 }
@@ -449,6 +492,18 @@ mod tests {
         log.close();
         let text = rest(&logs, 1).await;
         assert!(text.contains("7 bytes of output are missing") && text.ends_with("]\nb"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn a_loss_in_a_stream_is_a_gap_without_a_note() {
+        let logs = logs();
+        let log = logs.begin(ATTEMPT).with_stream(Some(Stream::Stdout));
+        let all_room = logs.store.room.try_acquire_many(WAITING_MAX as u32).unwrap();
+        log.write_now(b"lost");
+        drop(all_room);
+        log.write_now(b"kept");
+        let stdout = LogView::new(Some(Stream::Stdout), None);
+        assert_eq!(logs.read_view(ATTEMPT, stdout, 0, LONG).await, part(4, "kept", false));
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
 //! The stored output of the attempts of a node, within its limits.
 //!
-//! The output of an attempt is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
+//! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
 //! limit is exceeded, the oldest piece is removed as a whole. On a short disk, files vanish without notice to the table.
 //!
 //! # Invariants
@@ -16,6 +16,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use actors::links::cluster::Stream;
 use actors::store::spare::{self, Worth};
 use api::parse;
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use protocol::{Attempt, TaskId};
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The limit for one attempt. Zero means that nothing is stored.
+    /// The limit for one attempt, and for each stream that it keeps apart. Zero means that nothing is stored.
     pub attempt: u64,
     /// The limit for all attempts of the node together.
     pub node: u64,
@@ -54,23 +55,34 @@ impl Limits {
     }
 }
 
+/// The name of a log: all output of an attempt, or one of its streams.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LogId {
+    pub(super) attempt: Attempt,
+    pub(super) stream: Option<Stream>,
+}
+
+impl LogId {
+    pub(super) fn whole(attempt: Attempt) -> Self {
+        Self { attempt, stream: None }
+    }
+}
+
 /// The output of all attempts.
 pub(super) struct Table {
     /// `None` if the output is kept in memory.
     folder: Option<PathBuf>,
     limits: Limits,
-    pieces: BTreeMap<Attempt, VecDeque<Piece>>,
-    /// The attempt of each piece, oldest piece first.
-    ages: BTreeMap<u64, Attempt>,
+    pieces: BTreeMap<LogId, VecDeque<Piece>>,
+    /// The log of each piece, oldest piece first.
+    ages: BTreeMap<u64, LogId>,
     next_age: u64,
     total: u64,
     /// The file that was written last.
-    open: Option<(Attempt, File)>,
-    /// Number of bytes in that file that may wait in memory.
-    unflushed: u64,
+    open: Option<(LogId, File)>,
 }
 
-/// A part of the output of an attempt.
+/// A part of a log.
 struct Piece {
     start: u64,
     len: u64,
@@ -97,9 +109,9 @@ impl Table {
         let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
         found.sort();
         let (pieces, ages) = Default::default();
-        let mut table = Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None, unflushed: 0 };
-        for (written, attempt, start, len) in found {
-            table.push(attempt, start, len, written);
+        let mut table = Self { folder, limits, pieces, ages, next_age: 0, total: 0, open: None };
+        for (written, log, start, len) in found {
+            table.push(log, start, len, written);
         }
         for pieces in table.pieces.values_mut() {
             pieces.make_contiguous().order_by_key(|piece| piece.start);
@@ -108,20 +120,19 @@ impl Table {
     }
 
     /// Stores output that begins at position `at`.
-    pub(super) fn append(&mut self, attempt: Attempt, at: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, log: LogId, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.make_room(bytes.len() as u64)?;
-        let exists =
-            |last: &Piece| self.folder.as_ref().is_none_or(|folder| path(folder, attempt, last.start).exists());
+        let exists = |last: &Piece| self.folder.as_ref().is_none_or(|folder| path(folder, log, last.start).exists());
         let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
-        if !self.pieces.get(&attempt).and_then(VecDeque::back).is_some_and(fits) {
-            self.begin(attempt, at)?;
+        if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(fits) {
+            self.begin(log, at)?;
         }
-        let start = self.pieces.get(&attempt).and_then(VecDeque::back).map_or(at, |last| last.start);
+        let start = self.pieces.get(&log).and_then(VecDeque::back).map_or(at, |last| last.start);
         let written = match &self.folder {
-            Some(folder) => write(&mut self.open, &mut self.unflushed, &path(folder, attempt, start), attempt, bytes),
+            Some(folder) => write(&mut self.open, &path(folder, log, start), log, at - start, bytes),
             None => Ok(()),
         };
-        let Some(last) = self.pieces.get_mut(&attempt).and_then(VecDeque::back_mut) else { return Ok(()) };
+        let Some(last) = self.pieces.get_mut(&log).and_then(VecDeque::back_mut) else { return Ok(()) };
         if written.is_err() {
             // A part of the bytes may be in the file. The caller leaves a gap, so the next output begins a new piece.
             self.open = None;
@@ -138,7 +149,7 @@ impl Table {
         last.len += bytes.len() as u64;
         last.written = SystemTime::now();
         self.total += bytes.len() as u64;
-        self.shrink(attempt);
+        self.shrink(log);
         Ok(())
     }
 
@@ -153,7 +164,7 @@ impl Table {
     pub(super) fn tasks(&self, older_than: Duration) -> Vec<TaskId> {
         let now = SystemTime::now();
         let is_old = |piece: &Piece| now.duration_since(piece.written).unwrap_or_default() >= older_than;
-        let mut tasks = Vec::from_iter(self.pieces.keys().map(|attempt| attempt.task));
+        let mut tasks = Vec::from_iter(self.pieces.keys().map(|log| log.attempt.task));
         tasks.dedup();
         tasks.retain(|&task| self.pieces_of(task).all(is_old));
         tasks
@@ -166,35 +177,40 @@ impl Table {
     }
 
     fn pieces_of(&self, task: TaskId) -> impl Iterator<Item = &Piece> {
-        let attempts = Attempt { task, number: 0 }..=Attempt { task, number: u32::MAX };
-        self.pieces.range(attempts).flat_map(|(_, pieces)| pieces)
+        let logs = self.pieces.range(LogId::whole(Attempt { task, number: 0 })..);
+        logs.take_while(move |(log, _)| log.attempt.task == task).flat_map(|(_, pieces)| pieces)
     }
 
-    /// Returns the last output of an attempt that has no gap, if there is any. At most `max` bytes.
-    pub(super) fn tail(&self, attempt: Attempt, max: usize) -> Option<Found> {
-        let pieces = self.pieces.get(&attempt)?;
-        let mut offset = pieces.back().map(|last| last.start + last.len)?;
+    /// Returns the position after the last stored byte of a log.
+    pub(super) fn end(&self, log: LogId) -> u64 {
+        self.pieces.get(&log).and_then(VecDeque::back).map_or(0, |last| last.start + last.len)
+    }
+
+    /// Returns the last output of a log that has no gap, if there is any. At most `max` bytes.
+    pub(super) fn tail(&self, log: LogId, max: usize) -> Option<Found> {
+        let pieces = self.pieces.get(&log)?;
+        let mut offset = self.end(log);
         let (first, mut bytes) = (offset.saturating_sub(max as u64), Vec::<u8>::new());
         for piece in pieces.iter().rev() {
             if piece.start + piece.len != offset {
                 break;
             }
             let begin = first.max(piece.start);
-            let Some(earlier) = self.content(attempt, piece, begin - piece.start, offset - begin) else { break };
+            let Some(earlier) = self.content(log, piece, begin - piece.start, offset - begin) else { break };
             (offset, bytes) = (begin, [&earlier[..], &bytes[..]].concat());
         }
         (!bytes.is_empty()).then(|| Found { offset, bytes: bytes.into(), is_end: true })
     }
 
     /// Returns output from this position on, or from the next one that is stored. At most `max` bytes.
-    pub(super) fn read(&self, attempt: Attempt, offset: u64, max: usize) -> Found {
+    pub(super) fn read(&self, log: LogId, offset: u64, max: usize) -> Found {
         let mut next = offset;
-        let pieces = self.pieces.get(&attempt).into_iter().flatten();
+        let pieces = self.pieces.get(&log).into_iter().flatten();
         let mut pieces = pieces.skip_while(|piece| piece.start + piece.len <= offset).peekable();
         while let Some(piece) = pieces.next() {
             let (begin, end) = (next.max(piece.start), piece.start + piece.len);
             let len = (end - begin).min(max as u64);
-            if let Some(bytes) = self.content(attempt, piece, begin - piece.start, len) {
+            if let Some(bytes) = self.content(log, piece, begin - piece.start, len) {
                 return Found { offset: begin, bytes, is_end: begin + len == end && pieces.peek().is_none() };
             }
             // A cleaner may have removed the file.
@@ -204,12 +220,12 @@ impl Table {
     }
 
     /// Returns `len` bytes of a piece, or `None` if they cannot be read.
-    fn content(&self, attempt: Attempt, piece: &Piece, begin: u64, len: u64) -> Option<Bytes> {
+    fn content(&self, log: LogId, piece: &Piece, begin: u64, len: u64) -> Option<Bytes> {
         let Some(folder) = &self.folder else {
             let begin = usize::try_from(begin).ok()?;
             return Some(piece.bytes.get(begin..begin + usize::try_from(len).ok()?)?.to_vec().into());
         };
-        let mut file = File::open(path(folder, attempt, piece.start)).ok()?;
+        let mut file = File::open(path(folder, log, piece.start)).ok()?;
         file.seek(SeekFrom::Start(begin)).ok()?;
         let mut bytes = Vec::new();
         file.take(len).read_to_end(&mut bytes).ok()?;
@@ -217,38 +233,38 @@ impl Table {
     }
 
     /// Begins a new piece.
-    fn begin(&mut self, attempt: Attempt, start: u64) -> io::Result<()> {
+    fn begin(&mut self, log: LogId, start: u64) -> io::Result<()> {
         if let Some(folder) = &self.folder {
             // The data folder itself must exist. If it was removed, the node stops.
             match fs::create_dir(folder) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
-            let path = path(folder, attempt, start);
+            let path = path(folder, log, start);
             let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-            (self.open, self.unflushed) = (Some((attempt, file)), 0);
+            self.open = Some((log, file));
         }
-        self.push(attempt, start, 0, SystemTime::now());
+        self.push(log, start, 0, SystemTime::now());
         Ok(())
     }
 
-    fn push(&mut self, attempt: Attempt, start: u64, len: u64, written: SystemTime) {
+    fn push(&mut self, log: LogId, start: u64, len: u64, written: SystemTime) {
         let age = self.next_age;
         self.next_age += 1;
         self.total += len;
-        self.ages.insert(age, attempt);
-        self.pieces.entry(attempt).or_default().push_back(Piece { start, len, age, written, bytes: Vec::new() });
+        self.ages.insert(age, log);
+        self.pieces.entry(log).or_default().push_back(Piece { start, len, age, written, bytes: Vec::new() });
     }
 
-    /// Returns the number of stored bytes of an attempt.
-    fn size(&self, attempt: Attempt) -> u64 {
-        self.pieces.get(&attempt).into_iter().flatten().map(|piece| piece.len).sum()
+    /// Returns the number of stored bytes of a log.
+    fn size(&self, log: LogId) -> u64 {
+        self.pieces.get(&log).into_iter().flatten().map(|piece| piece.len).sum()
     }
 
-    /// Removes the oldest pieces until the limits are kept. `attempt` has just written.
-    fn shrink(&mut self, attempt: Attempt) {
-        while self.size(attempt) > self.limits.attempt
-            && let Some(age) = self.pieces.get(&attempt).and_then(VecDeque::front).map(|oldest| oldest.age)
+    /// Removes the oldest pieces until the limits are kept. `log` has just grown.
+    fn shrink(&mut self, log: LogId) {
+        while self.size(log) > self.limits.attempt
+            && let Some(age) = self.pieces.get(&log).and_then(VecDeque::front).map(|oldest| oldest.age)
         {
             self.remove(age);
         }
@@ -268,65 +284,62 @@ impl Table {
 
     /// Takes a piece out of the table. Returns its file, if it has one.
     fn forget(&mut self, age: u64) -> Option<PathBuf> {
-        let attempt = self.ages.remove(&age)?;
-        let pieces = self.pieces.get_mut(&attempt)?;
+        let log = self.ages.remove(&age)?;
+        let pieces = self.pieces.get_mut(&log)?;
         let piece = pieces.remove(pieces.iter().position(|piece| piece.age == age)?)?;
         self.total -= piece.len;
         if pieces.is_empty() {
-            self.pieces.remove(&attempt);
+            self.pieces.remove(&log);
             // An open file would keep its space.
-            self.open.take_if(|(owner, _)| *owner == attempt);
+            self.open.take_if(|(owner, _)| *owner == log);
         }
-        Some(path(self.folder.as_ref()?, attempt, piece.start))
+        Some(path(self.folder.as_ref()?, log, piece.start))
     }
 }
 
-/// Appends to the last piece of an attempt, whose file is at `path`.
-fn write(
-    open: &mut Option<(Attempt, File)>,
-    unflushed: &mut u64,
-    path: &Path,
-    attempt: Attempt,
-    bytes: &[u8],
-) -> io::Result<()> {
+/// Appends to the last piece of a log, whose file is at `path` and has `len` bytes.
+fn write(open: &mut Option<(LogId, File)>, path: &Path, log: LogId, len: u64, bytes: &[u8]) -> io::Result<()> {
     let file = match open {
-        Some((owner, file)) if *owner == attempt => file,
+        Some((owner, file)) if *owner == log => file,
         _ => {
             let file = OpenOptions::new().append(true).open(path)?;
-            *unflushed = 0;
-            &mut open.insert((attempt, file)).1
+            &mut open.insert((log, file)).1
         }
     };
     file.write_all(bytes)?;
-    *unflushed += bytes.len() as u64;
-    if *unflushed >= FLUSH_EVERY {
-        *unflushed = 0;
+    if len % FLUSH_EVERY + bytes.len() as u64 >= FLUSH_EVERY {
         platform::system().drop_cache(file);
     }
     Ok(())
 }
 
-/// Returns the files of a folder, each with its time, attempt, start and length. A missing folder has none.
-fn files(folder: &Path) -> Vec<(SystemTime, Attempt, u64, u64)> {
+/// Returns the files of a folder, each with its time, log, start and length. A missing folder has none.
+fn files(folder: &Path) -> Vec<(SystemTime, LogId, u64, u64)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
-        let (attempt, start) = parsed(entry.file_name().to_str()?)?;
+        let (log, start) = parsed(entry.file_name().to_str()?)?;
         let about = entry.metadata().ok().filter(fs::Metadata::is_file)?;
-        Some((about.modified().ok()?, attempt, start, about.len()))
+        Some((about.modified().ok()?, log, start, about.len()))
     });
     known.collect()
 }
 
-/// Returns the file of a piece, for example `t42-1-0`.
-fn path(folder: &Path, attempt: Attempt, start: u64) -> PathBuf {
-    folder.join(format!("{}-{}-{start}", attempt.task, attempt.number))
+/// Returns the file of a piece, for example `t42-1-0` or `t42-1-0.stdout`.
+fn path(folder: &Path, LogId { attempt, stream }: LogId, start: u64) -> PathBuf {
+    let extension = stream.map(|stream| format!(".{stream}")).unwrap_or_default();
+    folder.join(format!("{}-{}-{start}{extension}", attempt.task, attempt.number))
 }
 
-fn parsed(name: &str) -> Option<(Attempt, u64)> {
+fn parsed(name: &str) -> Option<(LogId, u64)> {
+    let (name, stream) = match name.split_once('.') {
+        Some((name, "stdout")) => (name, Some(Stream::Stdout)),
+        Some((name, "stderr")) => (name, Some(Stream::Stderr)),
+        _ => (name, None),
+    };
     let mut parts = name.split('-');
     let (task, number, start) = (parts.next()?, parts.next()?, parts.next()?);
     let attempt = Attempt { task: parse::task(task).ok()?, number: number.parse().ok()? };
-    Some((attempt, start.parse().ok()?)).filter(|_| parts.next().is_none())
+    Some((LogId { attempt, stream }, start.parse().ok()?)).filter(|_| parts.next().is_none())
 }
 
 /// Maximum number of pieces of a node. It limits the files, because most commands print little.
@@ -340,15 +353,15 @@ const FLUSH_EVERY: u64 = 4 << 20;
 mod tests {
     use super::*;
 
-    fn attempt(task: u64) -> Attempt {
-        Attempt { task: TaskId(task), number: 1 }
+    fn log(task: u64) -> LogId {
+        LogId::whole(Attempt { task: TaskId(task), number: 1 })
     }
 
     /// Returns all output from this position on, and the position at which it begins.
-    fn all(table: &Table, attempt: Attempt, offset: u64) -> (u64, Vec<u8>) {
+    fn all(table: &Table, log: LogId, offset: u64) -> (u64, Vec<u8>) {
         let (mut begin, mut next, mut text) = (None, offset, Vec::new());
         loop {
-            let found = table.read(attempt, next, 3);
+            let found = table.read(log, next, 3);
             begin.get_or_insert(found.offset);
             next = found.offset + found.bytes.len() as u64;
             text.extend_from_slice(&found.bytes);
@@ -365,18 +378,31 @@ mod tests {
             let limits = Limits { attempt: 80, node: 800 };
             let mut table = Table::open(place.clone(), limits);
             for (at, part) in [(0, "first "), (6, "second "), (13, "third")] {
-                table.append(attempt(1), at, part.as_bytes()).unwrap();
-                table.append(attempt(2), at, part.as_bytes()).unwrap();
+                table.append(log(1), at, part.as_bytes()).unwrap();
+                table.append(log(2), at, part.as_bytes()).unwrap();
             }
-            assert_eq!(all(&table, attempt(1), 0), (0, b"first second third".to_vec()));
-            assert_eq!(all(&table, attempt(2), 8), (8, b"cond third".to_vec()));
-            assert_eq!(all(&table, attempt(3), 0), (0, Vec::new()));
+            assert_eq!(all(&table, log(1), 0), (0, b"first second third".to_vec()));
+            assert_eq!(all(&table, log(2), 8), (8, b"cond third".to_vec()));
+            assert_eq!(all(&table, log(3), 0), (0, Vec::new()));
             if place.is_some() {
                 let table = Table::open(place, limits);
-                assert_eq!(all(&table, attempt(1), 6), (6, b"second third".to_vec()));
+                assert_eq!(all(&table, log(1), 6), (6, b"second third".to_vec()));
                 assert_eq!(table.total, 36);
             }
         }
+    }
+
+    #[test]
+    fn streams_outlive_a_restart_and_are_removed_with_their_task() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Table::open(Some(folder.path().to_owned()), Limits::default());
+        let [stdout, stderr] = [Stream::Stdout, Stream::Stderr].map(|stream| LogId { stream: Some(stream), ..log(1) });
+        for (log, text) in [(log(1), "both"), (stdout, "out"), (stderr, "err"), (log(2), "other")] {
+            open().append(log, 0, text.as_bytes()).unwrap();
+            assert_eq!(all(&open(), log, 0).1, text.as_bytes());
+        }
+        open().remove_task(TaskId(1));
+        assert_eq!(open().tasks(Duration::ZERO), [TaskId(2)]);
     }
 
     #[test]
@@ -385,14 +411,14 @@ mod tests {
         for place in [None, Some(folder.path().to_owned())] {
             let mut table = Table::open(place.clone(), Limits { attempt: 80, node: 120 });
             for at in 0..20 {
-                table.append(attempt(1), at * 10, &[b'a'; 10]).unwrap();
+                table.append(log(1), at * 10, &[b'a'; 10]).unwrap();
             }
-            assert_eq!(all(&table, attempt(1), 0), (120, vec![b'a'; 80]), "an attempt keeps its end");
+            assert_eq!(all(&table, log(1), 0), (120, vec![b'a'; 80]), "an attempt keeps its end");
             for at in 0..8 {
-                table.append(attempt(2), at * 10, &[b'b'; 10]).unwrap();
+                table.append(log(2), at * 10, &[b'b'; 10]).unwrap();
             }
-            assert_eq!(all(&table, attempt(1), 0), (160, vec![b'a'; 40]));
-            assert_eq!(all(&table, attempt(2), 0), (0, vec![b'b'; 80]));
+            assert_eq!(all(&table, log(1), 0), (160, vec![b'a'; 40]));
+            assert_eq!(all(&table, log(2), 0), (0, vec![b'b'; 80]));
             assert_eq!(table.total, 120);
             let files = place.map_or(12, |folder| fs::read_dir(folder).unwrap().count());
             assert_eq!(files, 12);
@@ -403,34 +429,32 @@ mod tests {
     fn output_goes_on_in_a_new_file_if_its_file_has_given_way() {
         let folder = tempfile::tempdir().unwrap();
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
-        table.append(attempt(1), 0, b"old").unwrap();
-        fs::remove_file(path(folder.path(), attempt(1), 0)).unwrap();
-        table.append(attempt(1), 3, b"new").unwrap();
-        assert_eq!(all(&table, attempt(1), 0), (3, b"new".to_vec()));
+        table.append(log(1), 0, b"old").unwrap();
+        fs::remove_file(path(folder.path(), log(1), 0)).unwrap();
+        table.append(log(1), 3, b"new").unwrap();
+        assert_eq!(all(&table, log(1), 0), (3, b"new".to_vec()));
     }
 
     #[test]
     fn the_tail_joins_pieces_back_to_the_last_gap() {
         let mut table = Table::open(None, Limits { attempt: 16, node: 16 });
-        [(0, b"ab"), (4, b"cd"), (6, b"ef")]
-            .into_iter()
-            .for_each(|(at, text)| table.append(attempt(1), at, text).unwrap());
+        [(0, b"ab"), (4, b"cd"), (6, b"ef")].into_iter().for_each(|(at, text)| table.append(log(1), at, text).unwrap());
         for (max, offset, text) in [(1, 7, "f"), (2, 6, "ef"), (3, 5, "def"), (9, 4, "cdef")] {
-            assert_eq!(table.tail(attempt(1), max), Some(Found { offset, bytes: text.into(), is_end: true }));
+            assert_eq!(table.tail(log(1), max), Some(Found { offset, bytes: text.into(), is_end: true }));
         }
     }
 
     #[test]
     fn a_gap_is_skipped_and_other_files_are_ignored() {
         let folder = tempfile::tempdir().unwrap();
-        for name in ["notes", "t1-1", "t1-x-0", "t1-1-0-0"] {
+        for name in ["notes", "t1-1", "t1-x-0", "t1-1-0-0", "t1-1-0.old"] {
             fs::write(folder.path().join(name), "text").unwrap();
         }
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
         assert_eq!(table.total, 0);
-        table.append(attempt(1), 0, b"begin").unwrap();
-        table.append(attempt(1), 100, b"end").unwrap();
-        let found = table.read(attempt(1), 5, 10);
+        table.append(log(1), 0, b"begin").unwrap();
+        table.append(log(1), 100, b"end").unwrap();
+        let found = table.read(log(1), 5, 10);
         assert_eq!(found, Found { offset: 100, bytes: Bytes::from_static(b"end"), is_end: true });
     }
 
@@ -440,13 +464,13 @@ mod tests {
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
         for at in [0, 7, 14] {
             // This device takes no data, like a full disk.
-            std::os::unix::fs::symlink("/dev/full", path(folder.path(), attempt(1), at)).unwrap();
-            let error = table.append(attempt(1), at, b"output ").unwrap_err();
+            std::os::unix::fs::symlink("/dev/full", path(folder.path(), log(1), at)).unwrap();
+            let error = table.append(log(1), at, b"output ").unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         }
         assert_eq!((table.ages.len(), fs::read_dir(folder.path()).unwrap().count()), (0, 0));
-        table.append(attempt(1), 21, b"end").unwrap();
-        assert_eq!(all(&table, attempt(1), 0), (21, b"end".to_vec()));
+        table.append(log(1), 21, b"end").unwrap();
+        assert_eq!(all(&table, log(1), 0), (21, b"end".to_vec()));
     }
 
     #[test]
@@ -454,7 +478,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut table = Table::open(Some(folder.path().to_owned()), Limits::default());
         let count = PIECES_MAX as u64;
-        (0..count).for_each(|start| table.push(attempt(1), start, 1, SystemTime::now()));
-        assert_eq!(table.read(attempt(1), 0, 10), Found { offset: count, bytes: Bytes::new(), is_end: true });
+        (0..count).for_each(|start| table.push(log(1), start, 1, SystemTime::now()));
+        assert_eq!(table.read(log(1), 0, 10), Found { offset: count, bytes: Bytes::new(), is_end: true });
     }
 }
