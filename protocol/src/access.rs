@@ -129,6 +129,7 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
     match operation {
         ScheduleOperation::Run(name) | ScheduleOperation::Resume { name, .. } => Some(name),
         ScheduleOperation::Define { .. }
+        | ScheduleOperation::Replace { .. }
         | ScheduleOperation::Set { .. }
         | ScheduleOperation::Remove(_)
         | ScheduleOperation::Pause(_)

@@ -181,6 +181,10 @@ deliberate_bugs! {
     TicksTwice,
     /// Forgets the tick that is due when a schedule changes and keeps its dates (D11).
     ChangeLosesTicks,
+    /// Replaces a schedule that has changed since the caller has read it (D50).
+    ReplacesChangedSchedule,
+    /// Lets an interval wait for a date that is up to three hours ahead (D51).
+    IntervalStaysAhead,
     /// Lets a task of a schedule start beside an earlier one that is not the last (D11).
     ScheduleOverlaps,
     /// Skips a hook as soon as the quota is full (N2).

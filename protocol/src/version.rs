@@ -130,6 +130,7 @@ impl Operation {
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
+            Self::Schedule(ScheduleOperation::Replace { .. }) => Version::V9,
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
                 let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
                 tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since().max(Version::V8), Ord::max)

@@ -96,7 +96,9 @@ impl Judge<'_> {
                     ScheduleOperation::Set { schedule, .. } => {
                         self.stored_task(&ScheduleDefinition::verbatim(schedule).task)
                     }
-                    ScheduleOperation::Define { schedule, .. } => self.schedule(schedule),
+                    ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. } => {
+                        self.schedule(schedule)
+                    }
                     ScheduleOperation::Remove(_)
                     | ScheduleOperation::Pause(_)
                     | ScheduleOperation::Resume { .. }

@@ -35,8 +35,10 @@ impl Access {
             Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
             Answer::ScheduleDetails(found) => {
                 for details in found {
-                    self.hide_in_task(&mut details.schedule.task);
+                    let whole = details.schedule.clone();
+self.hide_in_task(&mut details.schedule.task);
                     details.schedule.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
+details.edition = details.edition.filter(|_| details.schedule == whole);
                 }
             }
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
@@ -263,6 +265,8 @@ fn clear_inputs(answer: &mut Answer) {
         Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
         Answer::ScheduleDetails(found) => {
             for details in found {
+                // The fingerprint would confirm a guess of the input.
+                details.edition = None;
                 details.schedule.task.clear_input();
                 details.schedule.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());
             }

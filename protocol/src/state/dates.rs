@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::calendar::Now;
-use super::tasks::features::schedules::Submitter;
+use super::tasks::features::schedules::{LeaderClock, Submitter};
 use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, UnixTime};
@@ -31,14 +31,14 @@ impl State {
     /// Lists the first dates of schedules that are due, for [`Command::Ticks`](super::Command::Ticks).
     #[must_use]
     pub fn due_dates(&self, now: UnixTime, cron: NextDate) -> Vec<DueDates> {
-        self.schedules.due(now, cron)
+        self.schedules.due(LeaderClock { now, cron, version: self.version })
     }
 
     /// Looks at some schedules after this name, and lists those that a wrong clock has moved into the future. Also
     /// returns the name to continue with.
     #[must_use]
     pub fn dates_ahead(&self, after: Option<&str>, now: UnixTime, cron: NextDate) -> (Vec<DueDates>, Option<Arc<str>>) {
-        self.schedules.ahead(after, now, cron)
+        self.schedules.ahead(after, LeaderClock { now, cron, version: self.version })
     }
 
     pub(super) fn now(&self) -> Now {

@@ -100,6 +100,8 @@ const STARVING: &[(Bug, &str, &str)] = &[
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[
+    (Bug::ReplacesChangedSchedule, "D50", include_str!("scripts/schedules/d50_two_changes_both_stay.txt")),
+    (Bug::IntervalStaysAhead, "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
     (Bug::IgnoresDepths, "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
     (Bug::HasNoExtraSlot, "I13", include_str!("scripts/hooks/m13_a_command_gets_an_extra_slot.txt")),
     (Bug::LendsToKeepers, "M14", include_str!("scripts/parents/m14_a_loan_opens_no_further_keeper.txt")),

@@ -145,6 +145,8 @@ impl RefusalCode {
     pub const UNFIT_REMEDY: Self = Self(243);
     /// A child or another member of a job would get another input.
     pub const MEMBER_INPUT: Self = Self(244);
+    /// A schedule has changed since the client has read it.
+    pub const SCHEDULE_CHANGED: Self = Self(255);
 }
 
 impl std::fmt::Display for RefusalCode {

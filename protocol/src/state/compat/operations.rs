@@ -90,7 +90,9 @@ impl Operation {
             Self::Step { action: StepAction::Children { part, .. }, .. } => {
                 part.tasks.iter_mut().map(|task| &mut task.definition).chain(&mut part.undo).for_each(of_task);
             }
-            Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
+            Self::Schedule(
+                ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
+            ) => {
                 of_task(&mut schedule.task);
                 schedule.on_failure.iter_mut().for_each(|hook| of_task(&mut hook.task));
             }

@@ -15,6 +15,7 @@ use protocol::version::{Build, Version};
 
 use super::retries::time;
 use super::{BareState, TTL};
+use crate::checks::dates::{intervals_return, no_change_is_lost, raise_setting, schedules};
 use crate::checks::hooks::{self, KIND};
 use crate::script::Words;
 
@@ -28,6 +29,8 @@ impl BareState {
             "drain" => self.request(Operation::Pause(PauseOperation::DrainKind(words.plain[2].into()))),
             "pause" => self.request(Operation::Pause(PauseOperation::PauseKind(words.plain[2].into()))),
             "tick" => self.tick(words),
+            "clock" => words.plain[2..].iter().for_each(|second| self.lead(second.parse().expect("seconds"))),
+            "raise" => self.raise_settings(&words.plain[2..]),
             "finish" => self.play_attempt(task(), Some(Outcome::done(""))),
             "lose" => self.play_attempt(task(), None),
             "fail" => {
@@ -92,6 +95,29 @@ impl BareState {
         self.apply_aloud(&ticks);
     }
 
+    /// Does the work of a leader whose clock is in the middle of this second, and prints the next date.
+    fn lead(&mut self, second: u64) {
+        let now = UnixTime(second * 1_000 + 500);
+        self.apply(&Command::Date(now));
+        assert_eq!(intervals_return(&self.state, now), Ok(()));
+        self.apply_aloud(&Command::Ticks(self.state.dates_ahead(None, now, |_, _, _| None).0));
+        self.apply_aloud(&Command::Ticks(self.state.due_dates(now, |_, _, _| None)));
+        let next = hooks::schedule(&self.state, NAME.into()).expect("a schedule").next;
+        self.lines.push(format!("at {second}s: next at {}ms", next.0));
+    }
+
+    /// Lets one caller for each setting read the schedule. Then each of them writes its change.
+    fn raise_settings(&mut self, settings: &[&str]) {
+        let read = |setting: &&str| raise_setting(&self.state, NAME.into(), *setting == "priority", UnixTime(99_000));
+        let changes: Vec<_> = settings.iter().filter_map(read).collect();
+        for change in changes {
+            self.ask_aloud(Operation::Schedule(change));
+        }
+        let found = hooks::schedule(&self.state, NAME.into()).expect("a schedule");
+        let TaskSpec { priority, keep, .. } = found.schedule.task.spec;
+        self.lines.push(format!("priority {priority}, keep {keep:?}, next at {}ms", found.next.0));
+    }
+
     /// Grants the next attempt and ends it. Without an outcome, it is lost. Its end comes twice, as after an election.
     fn play_attempt(&mut self, task: TaskId, outcome: Option<Outcome>) {
         let build = Some(Build { speaks: Version::NEWEST, release: "1".into() });
@@ -126,9 +152,10 @@ impl BareState {
 
     /// Applies a command, checks its hooks, and prints its new tasks.
     fn apply_aloud(&mut self, command: &Command) -> Answer {
-        let mut changes = Vec::new();
+        let (before, mut changes) = (schedules(&self.state), Vec::new());
         let answer = self.state.apply(self.state.time(), command, &mut changes);
         assert_eq!(hooks::each_failure_has_one_hook(&self.state, &changes), Ok(()));
+        assert_eq!(no_change_is_lost(command, &answer, &before, &self.state), Ok(()));
         for change in changes {
             let ClusterChange::Submitted(task) = change else { continue };
             let notice = hooks::details(&self.state, task).and_then(|it| it.definition.options.hook_for);

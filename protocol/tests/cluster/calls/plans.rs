@@ -21,7 +21,7 @@ use protocol::{ClusterTime, TaskId, UnixTime};
 use crate::calls::orders::LIMITS;
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;
-use crate::checks::dates::schedules;
+use crate::checks::dates::{raise_setting, schedules};
 use crate::checks::hooks;
 use crate::checks::oracle::{Oracle, Task, token};
 use crate::dice::Dice;
@@ -102,6 +102,7 @@ impl World {
             60..70 if has_dates => Some(history.cut_off(who, dice)),
             60..70 => Some(history.order(who, Operation::SetDate(date))),
             70..76 => history.steer(who, date, &check.oracle, dice),
+            76..82 if check.oracle.version() >= Version::V9 => history.change_setting(who, date, &check.oracle, dice),
             _ => history.tick(who, date, &check.oracle, dice),
         }
     }
@@ -109,7 +110,7 @@ impl World {
     /// Sets the wall clock of a node wrong for a while, sometimes.
     pub fn shift_clock(&mut self, at: usize) {
         if self.options.plans > 0 && self.dice.happens(10) {
-            let by_ms = self.dice.pick(&[3_000, 90_000, 4 * 3_600_000]) * self.dice.pick(&[1, -1]);
+            let by_ms = self.dice.pick(&[3_000, 90_000, 600_000, 4 * 3_600_000]) * self.dice.pick(&[1, -1]);
             self.tell(at, || format!("has a clock that is wrong by {by_ms} ms"));
             self.hosts[at].wrong_clock = Some((by_ms, self.time + self.dice.between(SECOND / 2, 3 * SECOND)));
         }
@@ -210,6 +211,13 @@ impl History {
         let proposal = old.or_else(due)?;
         self.proposed = Some(proposal.clone());
         Some(self.order(who, Operation::Schedule(proposal)))
+    }
+
+    /// Draws a change of one setting. All callers take the first schedule, so that their changes meet.
+    fn change_setting(&mut self, who: (usize, u64), date: UnixTime, oracle: &Oracle, dice: &mut Dice) -> Option<Call> {
+        let name = schedules(&oracle.state).into_keys().next()?;
+        let change = raise_setting(&oracle.state, name, dice.happens(500), UnixTime(date.0 + 20_000))?;
+        Some(self.order(who, Operation::Schedule(change)))
     }
 
     /// Draws an order of an operator for one of the schedules.
@@ -348,9 +356,11 @@ impl Oracle {
             (ScheduleOperation::Set { name, schedule, next }, Answer::Ok) if !is_repeated => {
                 self.follow_schedule(name, &schedule.timing, *next)
             }
-            (ScheduleOperation::Define { name, schedule, next }, Answer::Ok) if !is_repeated => {
-                self.follow_schedule(name, &schedule.timing, *next)
-            }
+            (
+                ScheduleOperation::Define { name, schedule, next }
+                | ScheduleOperation::Replace { name, schedule, next, .. },
+                Answer::Ok,
+            ) if !is_repeated => self.follow_schedule(name, &schedule.timing, *next),
             (ScheduleOperation::Pause(name), Answer::Ok) if !is_repeated => {
                 self.ticks.paused.insert(name.clone());
                 Ok(())

@@ -1,13 +1,16 @@
-//! Checks of the date in the log (D16), and of the dates of schedules since version 4 (D11).
+//! Checks of the date in the log (D16), and of the dates of schedules since version 4 (D11, D50, D51).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use protocol::state::{Answer, ClusterChange, Command, Missed, Query, ScheduleView, Skips, State, Timing};
+use protocol::state::{
+    Answer, ClusterChange, Command, Missed, Operation, Query, ScheduleOperation, ScheduleView, Skips, State, Timing,
+};
 use protocol::version::Version;
 use protocol::{ClusterTime, UnixTime};
 
 use crate::checks::check::Verdict;
-use crate::checks::hooks::new_hooks;
+use crate::checks::hooks::{new_hooks, schedule};
 use crate::checks::oracle::Oracle;
 
 /// The dates that leaders have told.
@@ -43,6 +46,9 @@ impl Oracle {
         let &Command::Date(date) = command else { return Ok(()) };
         let time = self.state.time();
         let has_jumped = |(last, at): (UnixTime, ClusterTime)| date.0 > last.0 + (time.0 - at.0) + OUTAGE_MS;
+        if self.dates.told.is_some_and(|(last, _)| date < last) {
+            intervals_return(&self.state, date)?;
+        }
         let was_out = self.dates.told.replace((date, time)).is_some_and(has_jumped);
         self.dates.out_until = if was_out { date } else { self.dates.out_until.min(date) };
         match self.state.date() {
@@ -101,6 +107,46 @@ impl Oracle {
             submitted if (least..=expected).contains(&submitted) => Ok(()),
             submitted => Err(format!("D11 {expected} dates were not skipped, and {submitted} tasks were submitted")),
         }
+    }
+}
+
+/// Checks that a leader with this date lets no interval wait for much longer than itself (D51).
+pub fn intervals_return(state: &State, now: UnixTime) -> Verdict {
+    let returns = state.dates_ahead(None, now, |_, _, _| None).0;
+    for (name, (view, _)) in schedules(state) {
+        let Timing::Every(span) = view.schedule.timing else { continue };
+        let next = returns.iter().find(|due| due.name == name).map_or(view.next, |due| due.next);
+        let latest_ms = now.0 + span.as_millis() as u64 * 3 / 2 + 5_000;
+        if state.version() >= Version::V9 && !view.is_paused && next.0 > latest_ms {
+            return Err(format!("D51 {name} waits until {next} at {now}"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a request that reads a schedule, and adds one to its priority or else to its `keep` time in seconds.
+pub fn raise_setting(state: &State, name: String, is_priority: bool, next: UnixTime) -> Option<ScheduleOperation> {
+    let read = schedule(state, name)?;
+    let (edition, mut schedule) = (read.edition?, Box::new(read.schedule));
+    schedule.task.spec.priority += i32::from(is_priority);
+    schedule.task.spec.keep += Duration::from_secs(u64::from(!is_priority));
+    Some(ScheduleOperation::Replace { name: read.name, edition, schedule, next })
+}
+
+/// Checks that an accepted request of [`raise_setting`] has undone no other one (D50).
+pub fn no_change_is_lost(command: &Command, answer: &Answer, before: &Schedules, state: &State) -> Verdict {
+    let (Command::Client { operation: Operation::Schedule(ScheduleOperation::Replace { name, .. }), .. }, Answer::Ok) =
+        (command, answer)
+    else {
+        return Ok(());
+    };
+    let raises = |all: &Schedules| {
+        let task = &all.get(name)?.0.schedule.task;
+        Some(i64::from(task.priority) + task.keep.as_secs().cast_signed())
+    };
+    match (raises(before), raises(&schedules(state))) {
+        (Some(old), Some(new)) if new == old + 1 => Ok(()),
+        (old, new) => Err(format!("D50 one change has moved the settings of {name} from {old:?} to {new:?}")),
     }
 }
 

@@ -29,7 +29,7 @@ use crate::calls::policies::Policies;
 use crate::calls::undo::UndoRecords;
 use crate::checks::blame::BlameLaws;
 use crate::checks::book::{Book, Moment, Version};
-use crate::checks::dates::{Dates, schedules};
+use crate::checks::dates::{Dates, no_change_is_lost, schedules};
 use crate::checks::depths::DepthBounds;
 use crate::checks::hooks::{each_failure_has_one_hook, submitted_by_state};
 use crate::checks::keepers::KeeperBounds;
@@ -211,7 +211,11 @@ impl Oracle {
                         named.into_iter().filter(|session| self.state.has_session(*session)).collect();
                     let is_repeated = matches!(command, Command::Client { session, seq, .. }
                         if self.state.has_answered(*session, *seq));
-                    let due = matches!(command, Command::Ticks(_)).then(|| schedules(&self.state)).unwrap_or_default();
+                    let is_about_schedules = matches!(
+                        command,
+                        Command::Ticks(_) | Command::Client { operation: Operation::Schedule(_), .. }
+                    );
+                    let due = is_about_schedules.then(|| schedules(&self.state)).unwrap_or_default();
                     let answer = self.state.apply(entry.time, command, &mut changes);
                     if self.version() >= ClusterVersion::V4 {
                         self.stops_since.get_or_insert(Fence(before.0));
@@ -223,6 +227,7 @@ impl Oracle {
                     self.tell(command, &answer, &changes);
                     self.owners.follow(command, &answer, &changes)?;
                     if !is_repeated {
+                        no_change_is_lost(command, &answer, &due, &self.state)?;
                         let applied =
                             Applied { command, before, answer: &answer, changes: &changes, state: &self.state };
                         self.tree.iter_mut().try_for_each(|tree| tree.follow(&applied))?;

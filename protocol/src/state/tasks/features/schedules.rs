@@ -14,6 +14,7 @@
 mod details;
 mod inherited;
 mod last_skip;
+mod returns;
 mod runs;
 mod ticks;
 mod unserved;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::details::{ScheduleDetails, ScheduleRange};
 pub(in crate::state) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
+pub(in crate::state) use self::returns::LeaderClock;
 pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
 use self::ticks::Hold;
 pub(in crate::state) use self::ticks::Tally;
@@ -35,8 +37,9 @@ use super::plans::When;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::Step;
+use crate::state::answer::require;
 use crate::state::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
-use crate::state::digest::Sum;
+use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::check_survival;
@@ -165,6 +168,18 @@ pub enum ScheduleOperation {
         /// Its first tick.
         next: UnixTime,
     },
+    /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused with
+    /// [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50). Since [`Version::V9`].
+    Replace {
+        /// The name.
+        name: String,
+        /// The [`ScheduleDetails::edition`] that the caller has read.
+        edition: u64,
+        /// The schedule.
+        schedule: Box<ScheduleDefinition>,
+        /// Its first tick.
+        next: UnixTime,
+    },
 }
 
 /// A schedule, as users see it.
@@ -270,6 +285,7 @@ impl ScheduleOperation {
         match self {
             Self::Set { name, .. }
             | Self::Define { name, .. }
+            | Self::Replace { name, .. }
             | Self::Remove(name)
             | Self::Pause(name)
             | Self::Resume { name, .. }
@@ -282,7 +298,9 @@ impl ScheduleOperation {
     pub(crate) fn size(&self) -> usize {
         let more = match self {
             Self::Set { schedule, .. } => ScheduleDefinition::verbatim(schedule).size(),
-            Self::Define { schedule, .. } => schedule.size() + schedule.fields_size() + schedule.task.plan.size(),
+            Self::Define { schedule, .. } | Self::Replace { schedule, .. } => {
+                schedule.size() + schedule.fields_size() + schedule.task.plan.size()
+            }
             Self::Tick { ticks, .. } => 10 * ticks.len(),
             Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
         };
@@ -300,6 +318,10 @@ impl ScheduleDefinition {
             task.plan.limits.one_per.get_or_insert_with(|| overlap_key(name));
         }
         task
+    }
+
+    fn edition(&self) -> u64 {
+        fingerprint(Tag::Schedule, self)
     }
 
     fn check(&self, name: &str) -> Result<(), Refused> {
@@ -379,6 +401,11 @@ impl Schedules {
     ) -> Result<Answer, Refused> {
         match operation {
             ScheduleOperation::Define { name, schedule, next } => {
+                self.set(name, (**schedule).clone(), *next, to.room)?
+            }
+            ScheduleOperation::Replace { name, edition, schedule, next } => {
+                let is_current = self.record(name)?.schedule.edition() == *edition;
+                require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
                 self.set(name, (**schedule).clone(), *next, to.room)?
             }
             ScheduleOperation::Set { name, schedule, next } => {

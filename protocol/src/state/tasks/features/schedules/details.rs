@@ -33,6 +33,8 @@ numbered! {
         5, V8 => pub skips: Option<Skips>,
         /// Its ended runs.
         6, V8 => pub runs: RunSummary,
+        /// The fingerprint of its definition. A reader that does not get the whole definition gets none.
+        7, V9 => pub edition: Option<u64>,
     }
 }
 
@@ -91,6 +93,15 @@ impl ScheduleRecord {
         schedule.task = schedule.task.lifted();
         let (skips, rest) =
             ((skipped > 0).then_some(tally.skips), ScheduleDetails::new(name.to_owned(), schedule, next));
-        ScheduleDetails { is_paused, last_tick, last_task, skipped, skips, runs, ..rest }
+        ScheduleDetails {
+            is_paused,
+            last_tick,
+            last_task,
+            skipped,
+            skips,
+            runs,
+            edition: Some(self.schedule.edition()),
+            ..rest
+        }
     }
 }

@@ -12,15 +12,14 @@
 //!   as tasks, so a long outage or a wrong clock takes no room.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AHEAD_MS, LATE_MS, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules, SkipReason, Submitter,
-    Timing,
+    AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules,
+    SkipReason, Submitter, Timing,
 };
 use crate::mutants::{Bug, is_on};
 use crate::state::calendar::TOLERANCE_MS;
@@ -83,16 +82,20 @@ impl DueDates {
         50 + self.name.len() + 10 * self.dates.len()
     }
 
+    /// Returns the list that moves a schedule to another date without a task.
+    pub(super) fn moving(name: &str, record: &ScheduleRecord, next: UnixTime) -> Self {
+        Self { name: name.to_owned(), expected: record.next, passed: 0, dates: Vec::new(), next }
+    }
+
     /// Lists the dates of a schedule that are due. Also returns the number of dates that were computed.
-    fn of(name: &str, record: &ScheduleRecord, now: UnixTime, cron: NextDate) -> (Self, usize) {
+    fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (Self, usize) {
+        if let Some(next) = clock.date_before_return(record) {
+            return (Self::moving(name, record, next), 0);
+        }
+        let LeaderClock { now, cron, .. } = clock;
         let (timing, is_all) = (&record.schedule.timing, record.schedule.missed == Missed::All);
         let late = UnixTime(now.0.saturating_sub(LATE_MS));
         let (mut next, mut passed) = (record.next, 0);
-        // The clock has jumped back to where it was before the schedule followed it into the past.
-        if let Some(next) = record.tally.returned_from.filter(|date| next < late && !timing.is_ahead(*date, now, cron))
-        {
-            return (Self { name: name.to_owned(), expected: record.next, passed, dates: Vec::new(), next }, 0);
-        }
         if let (Timing::Every(span), false) = (timing, is_all) {
             next = timing.skip_to(late, next);
             passed = (next.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -127,19 +130,14 @@ impl Schedules {
     /// Lists the first dates that are due, as many as one command may have.
     ///
     /// Schedules that are far behind have a share of their own, so they hold up none that is on time.
-    pub(in crate::state) fn due(&self, now: UnixTime, cron: NextDate) -> Vec<DueDates> {
-        let late = (UnixTime(now.0.saturating_sub(LATE_MS)), Arc::default());
-        let on_time = self.ticks.range(late.clone()..).take_while(|(next, _)| *next <= now);
-        [self.list(on_time, now, cron), self.list(self.ticks.range(..late), now, cron)].concat()
+    pub(in crate::state) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
+        let late = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
+        let on_time = self.ticks.range(late.clone()..).take_while(|(next, _)| *next <= clock.now);
+        [self.list(on_time, clock), self.list(self.ticks.range(..late), clock)].concat()
     }
 
     /// Lists the dates of the first of these schedules, as many as one share may have.
-    fn list<'a>(
-        &'a self,
-        ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>,
-        now: UnixTime,
-        cron: NextDate,
-    ) -> Vec<DueDates> {
+    fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
         let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
         // Many schedules have the same expression. After an outage, each would compute the same long list.
         let mut places = BTreeMap::new();
@@ -156,35 +154,12 @@ impl Schedules {
             };
             let (due, steps) = match all.get(first) {
                 Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
-                None => DueDates::of(name, record, now, cron),
+                None => DueDates::of(name, record, clock),
             };
             (dates, computed) = (dates + due.dates.len().max(1), computed + steps);
             all.push(due);
         }
         all
-    }
-
-    /// Looks at some schedules after this name, and lists those whose next date comes from a clock that was more than
-    /// three hours ahead. Smaller differences between clocks repeat no date. Also returns the name to continue with.
-    pub(in crate::state) fn ahead(
-        &self,
-        after: Option<&str>,
-        now: UnixTime,
-        cron: NextDate,
-    ) -> (Vec<DueDates>, Option<Arc<str>>) {
-        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
-        let records: Vec<_> = records.take(REVIEWED_MAX).collect();
-        let returns = records.iter().filter(|(_, record)| !record.is_paused).filter_map(|(name, record)| {
-            let (timing, expected) = (&record.schedule.timing, record.next);
-            if !timing.is_ahead(expected, now, cron) {
-                return None;
-            }
-            let next = timing.return_to(now, expected, cron)?;
-            Some(DueDates { name: name.to_string(), expected, passed: 0, dates: Vec::new(), next })
-        });
-        let last = records.last().filter(|_| records.len() == REVIEWED_MAX).map(|(name, _)| Arc::clone(name));
-        (returns.collect(), last)
     }
 
     /// Decides about dates that are due. Returns the number of schedules that could not go on, and try again later.
@@ -210,6 +185,7 @@ impl Schedules {
     /// Refuses a first date that comes from a clock that is far behind the leader's. All dates since would be missed.
     pub(in crate::state) fn check_clock(operation: &ScheduleOperation, now: Option<UnixTime>) -> Result<(), Refused> {
         let (ScheduleOperation::Define { next, .. }
+        | ScheduleOperation::Replace { next, .. }
         | ScheduleOperation::Set { next, .. }
         | ScheduleOperation::Resume { next, .. }) = operation
         else {
@@ -327,29 +303,11 @@ impl ScheduleRecord {
     }
 }
 
-impl Timing {
-    /// Returns true if only a clock that is more than three hours ahead of `now` can have chosen this next date.
-    fn is_ahead(&self, next: UnixTime, now: UnixTime, cron: NextDate) -> bool {
-        let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
-        next > latest && self.after(latest, cron).is_some_and(|after| after < next)
-    }
-
-    /// Returns the first date after `now`, for a schedule whose next date is far ahead. An interval keeps its rhythm.
-    fn return_to(&self, now: UnixTime, ahead: UnixTime, cron: NextDate) -> Option<UnixTime> {
-        let Self::Every(span) = self else { return self.after(now, cron) };
-        let span_ms = u64::try_from(span.as_millis()).ok()?.max(1);
-        Some(UnixTime(now.0 + 1 + (ahead.0 - now.0 - 1) % span_ms))
-    }
-}
-
 /// The number of dates from which on a share gets no further schedule. A longer step would delay heartbeats (F28).
 const DATES_MAX: usize = 256;
 
 /// The number of dates that are computed for one schedule, and from which on a share gets no further schedule.
 const COMPUTED_MAX: usize = 2_000;
-
-/// The number of schedules that one look for wrong dates visits.
-const REVIEWED_MAX: usize = 256;
 
 /// The time after which a schedule tries again that could not go on.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
