@@ -31,6 +31,50 @@ fn tasks_are_waiting_or_running_and_have_an_age() {
 }
 
 #[test]
+fn lists_show_the_command_and_the_origin_and_filter_by_them() {
+    let cluster = TestCluster::of_any_size();
+    lines(&cluster, "submit exec --key order --wait -- echo packed");
+    let done = lines(&cluster, "task ls -o name").concat();
+    lines(&cluster, "kind pause exec");
+    lines(&cluster, "schedule add nightly --cron @yearly -- echo saved");
+    let run = lines(&cluster, "schedule run nightly").concat();
+    let table = lines(&cluster, "ps -a");
+    assert!(table[1].ends_with("echo saved schedule nightly") && table[2].ends_with("echo packed -"), "{table:?}");
+    assert!(lines(&cluster, "task get order").concat().contains("command: echo packed"));
+    let since = format!("task ls --since {}", cluster.task(&run).submitted_at.expect("the cluster has dates"));
+    for (command, task) in [
+        ("ps", run.as_str()),
+        ("task ls --schedule nightly", run.as_str()),
+        (since.as_str(), run.as_str()),
+        ("task ls --command packed", done.as_str()),
+        ("task ls --key order", done.as_str()),
+        ("task ls --key order --state waiting", ""),
+    ] {
+        assert_eq!(lines(&cluster, &format!("{command} -o name")).concat(), task, "{command}");
+    }
+    cluster.until("the history has it", || {
+        lines(&cluster, "task history --command packed").concat().ends_with("echo packed")
+    });
+    assert!(err(&ask(&cluster, &["task", "ls", "--state=failed"])).ends_with("tenure task history --state failed"));
+}
+
+#[test]
+fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
+    let cluster = TestCluster::of_any_size();
+    let first = lines(&cluster, "submit resize --queue").concat();
+    let follower = lines(&cluster, &format!("submit resize --queue --after {first}")).concat();
+    lines(&cluster, "submit report --queue");
+    lines(&cluster, "schedule add nightly --cron @yearly --kind report --queue");
+    let run = lines(&cluster, "schedule run nightly");
+    for slip in [&["cancel"][..], &["cancel", "--kind="], &["cancel", "--all", "t1"]] {
+        assert_eq!(ask(&cluster, slip).status.code(), Some(2), "{slip:?}");
+    }
+    assert_eq!(lines(&cluster, "cancel --kind resize -o name"), [follower, first]);
+    assert_eq!(lines(&cluster, "cancel --schedule nightly -o name"), run);
+    assert_eq!(lines(&cluster, "cancel --all"), ["cancelled tasks: 1"]);
+}
+
+#[test]
 fn dead_tasks_are_reported_grouped_shown_and_retried() {
     let cluster = TestCluster::of_any_size();
     let failing = |script| NewTask { retries: Some(1), backoff_ms: Some(1), ..shell(script) };
@@ -44,7 +88,10 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
     assert_eq!(lines(&cluster, "task dead ls --by-error")[1..], [format!("2 exec failed {} exit code 7", dead[1])]);
     assert_eq!(lines(&cluster, "task dead ls --by-error -o name"), dead);
     let wide = lines(&cluster, "task dead ls -o wide");
-    assert!(wide[0].ends_with("INPUT KEY") && wide[1].contains("sh -c 'true; exit 7' test-"), "{wide:?}");
+    assert!(
+        wide[0].ends_with("INPUT COMMAND FROM KEY") && wide[1].contains("sh -c 'true; exit 7' - test-"),
+        "{wide:?}"
+    );
     let shown = lines(&cluster, &format!("task show {}", dead[0])).join("\n");
     assert_eq!(shown.matches("exit code 7").count(), 1, "{shown}");
     let replay = lines(&cluster, &format!("task retry {} -o name", dead[0])).concat();

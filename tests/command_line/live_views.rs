@@ -81,7 +81,7 @@ fn without_a_terminal_top_prints_one_table() {
     cluster.until("the task is listed", || out(&ask(&cluster, &["top", "-o", "name"])) == id);
     let output = ask(&cluster, &["top"]);
     assert_eq!(output.status.code(), Some(0), "{}", err(&output));
-    for part in ["NODE", "n3", "KIND", "exec", "TASK", &id] {
+    for part in ["NODE", "n3", "KIND", "exec", "TASK", "exec sleep 600", &id] {
         assert!(out(&output).contains(part), "{part} is not in {}", out(&output));
     }
     assert!(!out(&output).contains('\x1b'), "{}", out(&output));

@@ -5,6 +5,7 @@ mod demo;
 mod dev;
 mod doctor;
 mod escapes;
+mod guesses;
 mod lists;
 mod live_views;
 mod networks;
