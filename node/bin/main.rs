@@ -243,6 +243,7 @@ mod tests {
         for words in [
             &["tenure", "session", "open", "--label", "a, b", "--", "--join", "a, b"][..],
             &["tenure", "node", "--", "--join", "a, b"],
+            &["tenure", "run", "git", "log", "--after", "May 1, 2026"],
             &["tenure", "kv", "put", "a", " 1, 2\r\n"],
         ] {
             assert_eq!(read(words), words);

@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! * The arguments after `--` are never changed.
+//! * The arguments after `--` are never changed, nor those of a verb that takes a command without `--`.
 //! * An empty environment variable counts as not set. The join list is an exception: an empty one is more likely a
 //!   mistake of a script, and the node would create a cluster of its own.
 
@@ -87,7 +87,7 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
                 (true, None) => is_value = true,
                 (false, _) => verb = verb.find_subcommand(text).unwrap_or(verb),
             }
-            is_literal = text == "--";
+            is_literal = text == "--" || verb.get_arguments().any(Arg::is_trailing_var_arg_set);
             word
         })
         .collect()
