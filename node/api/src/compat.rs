@@ -29,6 +29,11 @@ pub fn is_unknown_path(error: &Diagnostic) -> bool {
     error.code == Code::NotFound && error.message.starts_with("no such path: ")
 }
 
+/// Returns true if a node does not know a parameter of the query.
+pub fn is_unknown_parameter(error: &Diagnostic) -> bool {
+    error.code == Code::Usage && error.message.starts_with("unknown parameter ")
+}
+
 /// Returns true if a request needs a higher cluster version.
 pub fn is_too_early(error: &Diagnostic) -> bool {
     error.code == Code::Invalid && error.message.contains("this needs cluster version ")

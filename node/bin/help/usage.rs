@@ -98,6 +98,9 @@ fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
 
 /// Adds a hint to the answer of a node that is too old for a command.
 pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
+    if compat::is_unknown_parameter(&error) {
+        return error.hint("upgrade the node, which is too old for this flag; `tenure node ls` shows its release");
+    }
     if compat::is_unknown_path(&error) && error.hint.is_none() {
         return error.hint("the node may be too old for this command; `tenure node ls` shows its release");
     }
