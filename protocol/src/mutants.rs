@@ -347,6 +347,10 @@ deliberate_bugs! {
     JobOverlooksStops,
     /// Submits the hook of a job that a client has cancelled (J9).
     CancelFiresJobHook,
+    /// Grants members of a paused job (J15).
+    GrantsPausedJob,
+    /// Gives the new priority of a job only to later members (J16).
+    KeepsOldPriority,
     /// Stores a finished step again, with its effects (W1).
     StoresStepsTwice,
     /// Stores the step of an attempt that was replaced (W1).

@@ -330,6 +330,23 @@ impl LiveTasks {
         self.ready.entry(demand).or_default().insert(rank(&item.task, care));
     }
 
+    /// Takes over the new priority of a task that has had an attempt. Its stage stays.
+    pub(super) fn follow_priority(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
+        if self.unread.forget(task.id) {
+            faults.recall(&task, now);
+            return self.insert(task, now);
+        }
+        let Some(item) = self.items.get_mut(&task.id) else { return };
+        if let Stage::Ready(care) = item.stage
+            && let Some(ranks) = self.ready.get_mut(&Demand::of(&item.task, care))
+        {
+            let old @ (_, ran_ms, id) = rank(&item.task, care);
+            ranks.remove(&old);
+            ranks.insert((Reverse(task.spec.priority), ran_ms, id));
+        }
+        Arc::make_mut(&mut item.task.spec).priority = task.spec.priority;
+    }
+
     /// Records the setbacks of a task.
     pub(super) fn note_setbacks(&mut self, id: TaskId, setbacks: Option<Box<Setbacks>>) {
         if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, Stage::Ready(_))) {

@@ -353,6 +353,12 @@ impl Master {
                 self.live_tasks.insert(*task, time);
                 self.has_news = true;
             }
+            ClusterChange::Prioritized(task) => {
+                // The task has earned its earmarks with the old priority.
+                self.workers.end_earmarks(task.id);
+                self.live_tasks.follow_priority(*task, &mut self.faults, self.clock.time(now));
+                self.has_news = true;
+            }
             ClusterChange::Ended { task, .. } => {
                 self.has_news |= !self.is_freed_already(task);
                 self.end_grant(task, effects);

@@ -187,6 +187,7 @@ impl Monitor {
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
                 | ClusterChange::DeadLetter(_)
+                | ClusterChange::Prioritized(_)
                 | ClusterChange::Job(_)
                 | ClusterChange::Tree(_)
                 | ClusterChange::Submitted(_)

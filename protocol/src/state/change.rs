@@ -208,6 +208,8 @@ pub enum ClusterChange {
     DeadLetter(Box<(SetId, DeadLetter)>),
     /// A job or one of its members changed.
     Job(JobId),
+    /// A task that has not ended has another priority.
+    Prioritized(Box<LiveTask>),
 }
 
 impl ClusterChange {
@@ -216,7 +218,7 @@ impl ClusterChange {
     /// All replicas must count the same. So a new change counts only if earlier releases cannot apply its command.
     pub(super) fn earns_admissions(&self) -> bool {
         match self {
-            Self::DeadLetter(_) => false,
+            Self::DeadLetter(_) | Self::Prioritized(_) => false,
             Self::Submitted(_)
             | Self::Assigned(_)
             | Self::Pending { .. }

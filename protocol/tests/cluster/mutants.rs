@@ -225,7 +225,11 @@ fn options(bug: Bug, seed: u64) -> Options {
         | Bug::IgnoresOnceOfCalls
         | Bug::PassesBeforeTaking => Options::draw_with_actors(seed),
         _ if OF_STEPS.iter().any(|it| it.0 == bug) => Options::draw_with_workflows(seed),
-        Bug::IgnoresJobRoom | Bug::JobOverlooksStops | Bug::CancelFiresJobHook => Options::draw_with_jobs(seed),
+        Bug::IgnoresJobRoom
+        | Bug::JobOverlooksStops
+        | Bug::CancelFiresJobHook
+        | Bug::GrantsPausedJob
+        | Bug::KeepsOldPriority => Options::draw_with_jobs(seed),
         Bug::GrantsBeyondOffer | Bug::TrustsTheGrant | Bug::NeverEarmarks => Options::draw_with_resources(seed),
         Bug::OverlooksPendingOffer | Bug::TrustsOldWelcome => Options::draw_with_offers(seed),
         Bug::HearsFormerNode => {

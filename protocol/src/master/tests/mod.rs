@@ -6,6 +6,7 @@ mod explanation;
 mod fleet;
 mod hooks;
 mod index;
+mod jobs;
 mod loss;
 mod offers;
 mod order;

@@ -210,6 +210,7 @@ impl Run {
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
                 | ClusterChange::DeadLetter(_)
+                | ClusterChange::Prioritized(_)
                 | ClusterChange::Job(_) => {}
                 ClusterChange::Submitted(task) => drop(self.fresh.insert(task)),
                 ClusterChange::Assigned(task) => {

@@ -78,8 +78,9 @@ impl World {
 
     /// Ends all pauses.
     pub fn resume_everything(&mut self, at: usize) -> Verdict {
-        for resume in self.check.oracle.orders.to_resume() {
-            let call = self.history.order((at, self.time), Operation::Pause(resume));
+        let (orders, jobs) = (self.check.oracle.orders.to_resume(), self.check.oracle.jobs.to_resume());
+        for resume in orders.into_iter().map(Operation::Pause).chain(jobs) {
+            let call = self.history.order((at, self.time), resume);
             if !self.is_served(at, call)? {
                 return Err("I11 an order to resume was not taken".into());
             }

@@ -382,6 +382,7 @@ impl Oracle {
                 | ClusterChange::Mail { .. }
                 | ClusterChange::Replied(_)
                 | ClusterChange::DeadLetter(_)
+                | ClusterChange::Prioritized(_)
                 | ClusterChange::Job(_) => {}
                 &ClusterChange::Submitted(id) => {
                     let undo = self.workflows.as_ref().and_then(|_| undo_of_step(&self.state, id)).map(Cow::Owned);

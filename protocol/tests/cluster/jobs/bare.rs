@@ -31,10 +31,13 @@ impl BareState {
             for verb in words.plain[1].split(',') {
                 let task = self.task_of(words.plain[2], number.parse().expect("the number of a member"));
                 let answer = match self.decision(verb, &task) {
-                    Some(decision) => self.apply(&Command::Master(decision)),
-                    None => self.execute(self.operation(verb, task.id)),
+                    Some(decision) => in_words(&self.apply(&Command::Master(decision))),
+                    None if verb == "priority" => {
+                        definition(&self.state, task.id).expect("a member has a record").spec.priority.to_string()
+                    }
+                    None => in_words(&self.execute(self.operation(verb, task.id))),
                 };
-                answers.push(format!("{verb} {number}: {}", in_words(&answer)));
+                answers.push(format!("{verb} {number}: {answer}"));
             }
         }
         answers.join("; ")

@@ -30,9 +30,11 @@ impl World {
         if !self.options.has_jobs || !self.dice.happens(600) {
             return None;
         }
+        let is_steering = self.check.oracle.version() >= Version::V9 && self.dice.happens(250);
         let dice = &mut self.dice;
         let job = JobRef::new(dice.pick(&["a", "b"]), None);
         let action = match JobView::try_from(self.check.oracle.state.query(&Query::Jobs(JobQuery::Job(job.clone())))) {
+            Ok(view) if is_steering => JobAction::Configure(vec![draw_steering(&view, dice)]),
             Ok(view) => draw_action(&view, is_full, dice),
             Err(_) => {
                 let mut new = NewJob::new();
@@ -76,6 +78,15 @@ fn draw_setting(dice: &mut Dice) -> JobSetting {
         0 => JobSetting::MaxFailures(dice.pick(&[None, Some(1), Some(3)])),
         1 => JobSetting::Keep(dice.pick(&[None, Some(Duration::ZERO)])),
         _ => JobSetting::MaxRunning(dice.pick(&[None, Some(1), Some(2)])),
+    }
+}
+
+/// Draws a priority, a pause or its end. A job runs for most of the time.
+fn draw_steering(job: &JobView, dice: &mut Dice) -> JobSetting {
+    if dice.happens(if job.settings.is_paused { 800 } else { 300 }) {
+        JobSetting::Paused(!job.settings.is_paused)
+    } else {
+        JobSetting::Priority(dice.pick(&[-1, 0, 2]))
     }
 }
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::state::{
-    ClusterChange, JobQuery, JobStop, JobView, Query, State, TaskDefinition, TaskDetails, TaskPart, TaskStage,
+    ClusterChange, JobAction, JobQuery, JobRef, JobSetting, JobStop, JobView, LiveTask, Operation, Query, State,
+    TaskDefinition, TaskDetails, TaskPart, TaskStage,
 };
 use protocol::{JobId, TaskId};
 
@@ -45,6 +46,7 @@ impl Oracle {
                 ClusterChange::Assigned(task) => {
                     let Some(job) = task.options.unpack().job else { continue };
                     self.starts_with_room(job.id, task.id)?;
+                    starts_as_set(&self.jobs.views[&job.id], task)?;
                     self.jobs.refills += usize::from(self.jobs.last_result == self.digests.len());
                 }
                 ClusterChange::Judged { .. } => self.jobs.last_result = self.digests.len(),
@@ -85,9 +87,9 @@ impl Oracle {
         }
     }
 
-    /// Checks that a member has got permits of named limits only if its job has room for it (J13).
+    /// Checks that a member has got permits of named limits only if its job has room for it (J13, J15).
     fn admits_with_room(&self, job: &JobView, changes: &[ClusterChange]) -> Verdict {
-        let Some(most) = job.settings.max_running else { return Ok(()) };
+        let Some(most) = job.settings.is_paused.then_some(0).or(job.settings.max_running) else { return Ok(()) };
         let has_permits = |id: &TaskId| {
             let plan = self.tasks[id.0 as usize - 1].plan.as_ref();
             plan.is_some_and(|plan| !plan.limits.names.is_empty()) && !self.may_run(*id) && self.state.is_queued(*id)
@@ -125,6 +127,13 @@ impl Oracle {
 }
 
 impl JobBook {
+    /// Returns the operations that resume all paused jobs.
+    pub fn to_resume(&self) -> Vec<Operation> {
+        let resume = JobAction::Configure(vec![JobSetting::Paused(false)]);
+        let paused = self.views.values().filter(|job| job.settings.is_paused);
+        paused.map(|job| Operation::Job(JobRef::new(&job.name, None), resume.clone())).collect()
+    }
+
     fn tasks_of(&self, job: JobId) -> impl Iterator<Item = TaskId> {
         self.members.range((job, 0)..=(job, u64::MAX)).map(|(_, task)| *task)
     }
@@ -143,6 +152,19 @@ impl JobBook {
 pub fn definition(state: &State, id: TaskId) -> Option<TaskDefinition> {
     let found = Vec::<Option<TaskDetails>>::try_from(state.query(&Query::Details(vec![id], TaskPart::Input)));
     Some(found.ok()?.pop()??.definition)
+}
+
+/// Checks a grant against the pause and the priority of its job (J15, J16). One portion reaches all members here.
+fn starts_as_set(job: &JobView, task: &LiveTask) -> Verdict {
+    let (id, priority) = (task.id, task.spec.priority);
+    if job.settings.is_paused {
+        return Err(format!("J15 {id} was granted while {} was paused", job.id));
+    }
+    // Only a replay has a once key, and its caller may have chosen its priority.
+    match job.settings.priority.filter(|_| task.spec.once_key.is_none()) {
+        Some(set) if set != priority => Err(format!("J16 {id} has the priority {priority}, and its job {set}")),
+        _ => Ok(()),
+    }
 }
 
 fn is_hook(task: &TaskDefinition) -> bool {

@@ -66,6 +66,7 @@ fn action(words: &Words) -> JobAction {
             JobAction::Open(Box::new(new))
         }
         "set" => JobAction::Configure(settings(words)),
+        verb @ ("pause" | "resume") => JobAction::Configure(vec![JobSetting::Paused(verb == "pause")]),
         "add" => {
             let inputs = rest.iter().copied().chain(std::iter::repeat_n("", words.number("count", 0) as usize));
             let tasks = inputs.zip(kinds(words).cycle()).map(|(input, kind)| member(kind, input, words));
@@ -78,6 +79,7 @@ fn action(words: &Words) -> JobAction {
             let numbers = rest.iter().map(|word| word.parse::<u64>().expect("the number of a member"));
             retry.numbers = (!rest.is_empty()).then(|| numbers.collect());
             retry.resources = amounts(words).to_map();
+            retry.changes.priority = words.named.get("priority").and_then(|text| text.parse().ok());
             JobAction::Retry(Box::new(retry))
         }
         "deliver" => JobAction::Deliver(task_ids(rest)),
@@ -113,6 +115,7 @@ fn settings(words: &Words) -> Vec<JobSetting> {
         "max-running" => Some(JobSetting::MaxRunning(text.parse().ok())),
         "max-failures" => Some(JobSetting::MaxFailures(text.parse().ok())),
         "keep" => Some(JobSetting::Keep(Some(Duration::from_nanos(span(text))))),
+        "priority" => text.parse().ok().map(JobSetting::Priority),
         "hook" => Some(hook()),
         _ => None,
     });
@@ -133,6 +136,7 @@ fn job_in_words(job: &JobView) -> String {
     let counts = [all.pending, all.running, all.done, all.failed, all.cancelled, all.lost];
     let counts = counts.into_iter().zip(["pending", "running", "done", "failed", "cancelled", "lost"]);
     let mut parts = vec![stage.to_owned()];
+    parts.extend(job.settings.is_paused.then(|| "paused".to_owned()));
     parts.extend(job.stop.map(|stop| format!("{stop:?}")));
     parts.extend(counts.filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}")));
     parts.extend(job.settings.max_running.map(|most| format!("at most {most}")));

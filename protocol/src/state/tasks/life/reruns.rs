@@ -127,6 +127,7 @@ impl Tasks {
         let spec = TaskSpec { once_key: None, keep: self.keep_before_purge(old), ..record.spec().clone() };
         let mut task = TaskDefinition::of_record(spec, self.permits.named_by(old), &record.options);
         task.options = task.options.up_to(kept);
+        task.spec.priority = self.jobs.priority_for(old).unwrap_or(task.spec.priority);
         changes.apply_to(&mut task);
         task
     }

@@ -46,11 +46,13 @@ impl ReturnedTasks {
         self.tasks.is_empty()
     }
 
-    /// Removes a task that has changed since.
-    pub fn forget(&mut self, task: TaskId) {
-        if self.tasks.remove(&task).is_some() {
+    /// Removes a task that has changed since. Returns true if it was there.
+    pub fn forget(&mut self, task: TaskId) -> bool {
+        let was_there = self.tasks.remove(&task).is_some();
+        if was_there {
             self.drop_records_at_the_end();
         }
+        was_there
     }
 
     fn drop_records_at_the_end(&mut self) {

@@ -141,6 +141,12 @@ impl Record {
         self.spec_digest = fingerprint(Tag::Spec, spec);
     }
 
+    /// Replaces the priority.
+    pub(in crate::state::tasks) fn set_priority(&mut self, priority: i32) {
+        Arc::make_mut(&mut self.spec).priority = priority;
+        self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
+    }
+
     /// Stores a new attempt.
     pub(in crate::state::tasks) fn remember(&mut self, number: u32, fence: Fence) {
         if self.past.len() == MAX_PAST {

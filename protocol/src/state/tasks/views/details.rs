@@ -75,6 +75,8 @@ numbered! {
         34, V9 => pub queued_signals: u32,
         /// True if it pauses without an attempt each minute.
         35, V9 => pub needs_resume: bool,
+        /// True if it waits, and its job is paused.
+        36, V9 => pub is_job_paused: bool,
         /// The first 256 bytes of its input, also of a done command. Only with [`TaskPart::Row`] and [`TaskPart::View`].
         37, V9 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
@@ -162,6 +164,7 @@ impl Tasks {
             warning: notes.warning.filter(|_| stage == TaskStage::Done),
             awaits: notes.awaits,
             job_limit: self.jobs.reached_limit(task),
+            is_job_paused: self.jobs.pauses(task),
             is_acknowledged: self.acknowledged.may_give_way(task, stage),
             is_delivered: notes.is_delivered && !self.pins.has(task),
             is_held,

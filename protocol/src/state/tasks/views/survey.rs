@@ -60,19 +60,25 @@ impl State {
 impl Tasks {
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
         let may_count = !demands.by_resources || self.queues.waiting().has_resources();
+        let mut add = |need: &Need, tasks: usize, example: TaskId| {
+            // The members of a paused job need no worker.
+            if !self.jobs.pauses(example) {
+                demands.add(need, tasks, example);
+            }
+        };
         let mut queues = self.queues.waiting().with_prefix(prefix).take_while(|_| may_count);
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
-            demands.add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
+            add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
         }
         // A task under a limit, like that of a schedule, enters no queue while no worker can run it.
         let mut blocked = self.permits.blocked(prefix);
         for (need, task) in blocked.by_ref().take(VISITED_MAX) {
-            demands.add(need, 1, task);
+            add(need, 1, task);
         }
         for task in self.queues.returned().iter().take(RETURNED_MAX) {
             let need = self.records[task].record().need();
             if need.kind.starts_with(prefix) {
-                demands.add(&need, 1, *task);
+                add(&need, 1, *task);
             }
         }
         demands.is_cut |=

@@ -5,6 +5,10 @@ use super::*;
 use crate::dice::Dice;
 
 impl World {
+    fn set_job(&mut self, setting: JobSetting) -> JobView {
+        self.change_job(JobAction::Configure(vec![setting])).try_into().unwrap()
+    }
+
     /// Returns the ids of the tasks that wait only for a worker.
     fn with_permits(&mut self) -> Vec<u64> {
         self.expire();
@@ -21,7 +25,7 @@ fn a_full_job_leaves_the_permits_to_others() {
     let mut world = limited();
     world.start_job(at_most(2), vec![under(&["two"]); 3]);
     assert_eq!(world.with_permits(), [1, 2]);
-    world.change_job(JobAction::Configure(vec![at_most(1)]));
+    world.set_job(at_most(1));
     assert_eq!(world.with_permits(), [1]);
 
     let fence = world.assign(TaskId(1), 1);
@@ -29,6 +33,23 @@ fn a_full_job_leaves_the_permits_to_others() {
     world.reload();
     world.finish(TaskId(1), fence, done(""));
     assert_eq!(world.with_permits(), [2]);
+}
+
+#[test]
+fn permits_follow_the_priority_and_the_pause_of_a_job() {
+    let mut world = limited();
+    world.start_job(at_most(2), vec![under(&["one"])]);
+    world.submit_with(task(), under(&["one"]));
+    for (setting, admitted) in [
+        (JobSetting::Paused(true), 2),
+        (JobSetting::Priority(1), 2),
+        (JobSetting::Paused(false), 1),
+        (JobSetting::Priority(-1), 2),
+    ] {
+        world.set_job(setting.clone());
+        assert_eq!(world.with_permits(), [admitted], "{setting:?}");
+        world.reload();
+    }
 }
 
 #[test]
@@ -58,8 +79,9 @@ fn any_job_under_limits_ends_and_takes_no_permits_beyond_its_room() {
         }
         // Each step starts or finishes one of the 18 tasks.
         for _ in 0..36 {
+            world.set_job(JobSetting::Priority(dice.below(3) as i32 - 1));
             let most = 1 + dice.below(3);
-            let job = JobView::try_from(world.change_job(JobAction::Configure(vec![at_most(most as u32)]))).unwrap();
+            let job = world.set_job(at_most(most as u32));
             let queued = world.with_permits();
             let members = queued.iter().filter(|id| **id <= 12).count() as u64;
             assert!(members <= most.saturating_sub(job.counts.running), "seed {seed}: {queued:?}");
@@ -80,6 +102,10 @@ fn a_member_that_waits_for_another_one_of_its_full_job_is_a_deadlock() {
     let fence = world.assign(TaskId(1), 1);
     world.wait_for((TaskId(1), fence), Some(TaskId(2)));
     assert_eq!(world.causes(), [DeadlockCause::Job("job".into())]);
-    world.change_job(JobAction::Configure(vec![at_most(2)]));
+    world.set_job(JobSetting::Paused(true));
+    assert_eq!((world.causes(), world.survey("").demands), (vec![], vec![]));
+    assert!(world.details(TaskId(2)).is_job_paused);
+    world.set_job(JobSetting::Paused(false));
+    world.set_job(at_most(2));
     assert_eq!(world.causes(), []);
 }

@@ -24,10 +24,10 @@ impl Tasks {
     pub(in crate::state) fn tend_jobs(&mut self, time: ClusterTime, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
-        for _ in 0..PORTION {
+        for left in (1..=PORTION).rev() {
             let Some(&(_, id)) = self.jobs.due.get_min().filter(|(due, _)| *due <= time) else { break };
             let status = self.jobs.statuses[&id];
-            let (_, chore) = status.next_chore(&self.jobs.records[&id].settings).expect("it is in the index");
+            let (_, chore) = status.next_chore(&self.jobs.records[&id]).expect("it is in the index");
             match chore {
                 Chore::Cancel(phase) => {
                     let task = self.jobs.first_task((id, 1), &[phase]).expect("the counts agree with the index");
@@ -40,6 +40,7 @@ impl Tasks {
                     };
                     self.cancel(task, reason, step).expect("the member has not ended");
                 }
+                Chore::Prioritize => return self.prioritize(id, left, step),
                 Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
                 Chore::Expire => self.jobs.begin_removal(id),
                 Chore::Remove if status.counts.total() > 0 => self.discard_member((id, status.counts.total())),

@@ -5,7 +5,7 @@
 //!
 //! This file has the tables and their indexes, and `records` their rows. `upload` and `retry` execute the `requests` of
 //! clients, and `queries` answers with `views`. `members` ties tasks to jobs, and `life` stops, ends and removes jobs.
-//! `owned` has the jobs of steps.
+//! `settings` changes a running job, and `owned` has the jobs of steps.
 //!
 //! # Invariants
 //!
@@ -65,7 +65,7 @@ pub(in crate::state::tasks) struct Jobs {
     by_phase: OrdSet<(JobId, Phase, u64)>,
     /// The jobs by the time of their next chore.
     due: OrdSet<(ClusterTime, JobId)>,
-    /// The [room](Status::room) of the jobs that have a limit or a stop.
+    /// The [room](Status::room) of the jobs that have a limit, a pause or a stop.
     room: OrdMap<JobId, i64>,
     /// The jobs that the present command has changed. It is empty between commands.
     changed: BTreeSet<JobId>,
@@ -90,7 +90,7 @@ impl Tasks {
         require(owner.is_none(), RefusalCode::JOB_OWNED, owner.unwrap_or_default().0)?;
         match action {
             JobAction::Open(new) => self.jobs.compare(id, new)?,
-            JobAction::Configure(settings) => self.jobs.configure(id, settings, allowance)?,
+            JobAction::Configure(settings) => self.configure_job(id, settings, allowance, step)?,
             JobAction::Add { first, tasks } => self.add_members((id, *first), tasks, allowance, step)?,
             JobAction::Close { total } => self.jobs.close(id, *total)?,
             JobAction::Cancel => self.jobs.stop(id, JobStop::Cancelled),
@@ -139,7 +139,7 @@ impl Jobs {
         self.records[&id].settings.max_running
     }
 
-    /// Returns true if the task's job lets no further member start (J4, J5).
+    /// Returns true if the task's job lets no further member start (J4, J5, J15).
     pub(in crate::state::tasks) fn holds_back(&self, task: TaskId) -> bool {
         self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
     }
@@ -147,10 +147,22 @@ impl Jobs {
     /// Returns the limit of the task's job, if the task waits and the job has reached it.
     pub(in crate::state::tasks) fn reached_limit(&self, task: TaskId) -> Option<u32> {
         let ((id, _), phase) = self.by_task.get(&task)?;
-        self.max_running(*id).filter(|_| *phase == Phase::Pending && self.holds_back(task))
+        self.max_running(*id).filter(|_| *phase == Phase::Pending && self.holds_back(task) && !self.pauses(task))
     }
 
-    /// Returns the room of the jobs that have a limit or a stop. The copy is cheap.
+    /// Returns true if the task waits, and its job is paused.
+    pub(in crate::state::tasks) fn pauses(&self, task: TaskId) -> bool {
+        self.by_task
+            .get(&task)
+            .is_some_and(|((id, _), phase)| *phase == Phase::Pending && self.records[id].settings.is_paused)
+    }
+
+    /// Returns the priority of the task's job, if that has one.
+    pub(in crate::state::tasks) fn priority_for(&self, task: TaskId) -> Option<i32> {
+        self.records[&self.of(task)?].settings.priority
+    }
+
+    /// Returns the room of the jobs that have a limit, a pause or a stop. The copy is cheap.
     pub(in crate::state::tasks) fn room(&self) -> OrdMap<JobId, i64> {
         self.room.clone()
     }
@@ -241,7 +253,7 @@ impl Jobs {
 
     fn unindex(&mut self, id: JobId) -> Status {
         let status = self.statuses[&id];
-        if let Some((time, _)) = status.next_chore(&self.records[&id].settings) {
+        if let Some((time, _)) = status.next_chore(&self.records[&id]) {
             self.due.remove(&(time, id));
         }
         self.room.remove(&id);
@@ -252,11 +264,11 @@ impl Jobs {
     }
 
     fn put(&mut self, id: JobId, status: Status) {
-        let settings = &self.records[&id].settings;
-        if let Some((time, _)) = status.next_chore(settings) {
+        let job = &self.records[&id];
+        if let Some((time, _)) = status.next_chore(job) {
             self.due.insert((time, id));
         }
-        if let Some(room) = status.room(settings).filter(|_| !is_on(Bug::IgnoresJobRoom)) {
+        if let Some(room) = status.room(&job.settings).filter(|_| !is_on(Bug::IgnoresJobRoom)) {
             self.room.insert(id, room);
         }
         self.leftovers.extend(self.leftover(id, &status));
@@ -265,5 +277,5 @@ impl Jobs {
     }
 }
 
-/// The number of members that one step cancels, retries or removes. A longer step would delay heartbeats (F28).
+/// The number of members that one step cancels, retries, prioritizes or removes. A longer step would delay heartbeats (F28).
 const PORTION: usize = 1_024;

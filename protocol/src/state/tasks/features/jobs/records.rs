@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{JobCounts, JobPace, JobSettings, JobStop, SourceLine};
+use crate::mutants::{Bug, is_on};
 use crate::numbered::{Numbered as _, numbered};
 use crate::state::bounds::MIN_KEEP;
 use crate::state::digest::Tag;
@@ -14,7 +15,7 @@ use crate::state::table::Row;
 use crate::types::{ClusterTime, JobId, TaskId};
 
 numbered! {
-    /// The part of a job that only clients change. [`JobView`](super::JobView) describes the fields.
+    /// The part of a job that rarely changes. [`JobView`](super::JobView) describes the fields.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub(in crate::state) struct Job {
         pub(super) name: String,
@@ -28,6 +29,8 @@ numbered! {
         6, V8 => pub(super) owner: Option<TaskId>,
         /// The beginning of the kinds that its hook may read. It is decided when the hook is set (N8).
         7, V9 => pub(super) hook_prefix: Option<String>,
+        /// The first member that a new priority has not reached, and the last task from before that priority.
+        8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
     }
 }
 
@@ -92,6 +95,8 @@ pub(super) enum Phase {
 pub(super) enum Chore {
     /// Cancels a member in this phase.
     Cancel(Phase),
+    /// Gives further members the new priority of the job.
+    Prioritize,
     /// Stops the job, because its client has not returned.
     Abandon,
     /// Begins the removal of the ended job.
@@ -110,7 +115,8 @@ pub(in crate::state) enum JobItem {
 impl Status {
     /// Returns the number of further members that may start, if it is limited. Below zero, so many must end first.
     pub(super) fn room(&self, settings: &JobSettings) -> Option<i64> {
-        let limit = if self.stop.is_some() { 0 } else { settings.max_running? };
+        let is_paused = settings.is_paused && !is_on(Bug::GrantsPausedJob);
+        let limit = if self.stop.is_some() || is_paused { 0 } else { settings.max_running? };
         Some(i64::from(limit) - self.counts.running as i64)
     }
 
@@ -130,13 +136,14 @@ impl Status {
     }
 
     /// Returns the next chore and its time.
-    pub(super) fn next_chore(&self, settings: &JobSettings) -> Option<(ClusterTime, Chore)> {
+    pub(super) fn next_chore(&self, job: &Job) -> Option<(ClusterTime, Chore)> {
         let at_once = |chore| Some((ClusterTime(0), chore));
         let is_open = !self.is_closed && !self.is_cancelled();
-        match self.expires(settings) {
+        match self.expires(&job.settings) {
             _ if self.is_cancelled() && self.counts.running > self.stopping => at_once(Chore::Cancel(Phase::Running)),
             _ if self.stop.is_some() && self.counts.pending > 0 => at_once(Chore::Cancel(Phase::Pending)),
             Some(_) if self.is_removed => at_once(Chore::Remove),
+            _ if job.priority_cursor.is_some() => at_once(Chore::Prioritize),
             _ if self.is_owned => None,
             Some(time) => Some((time, Chore::Expire)),
             None if is_open && self.counts.unfinished() == 0 => Some((self.changed + IDLE_MAX, Chore::Abandon)),

@@ -85,6 +85,10 @@ pub enum JobSetting {
     MaxFailures(Option<u64>),
     /// The task that is submitted when the job fails.
     OnFailure(Option<Box<Hook>>),
+    /// True if no member shall start. Since [`Version::V9`].
+    Paused(bool),
+    /// The priority of all members that have not ended, and of later ones. Since [`Version::V9`].
+    Priority(i32),
 }
 
 /// The task of a new member.
@@ -189,12 +193,9 @@ impl JobRetry {
 impl JobAction {
     /// Returns the first cluster version that has this action.
     pub(crate) fn since(&self) -> Version {
-        let of_hooks = |settings: &[JobSetting]| {
-            settings.iter().filter_map(JobSetting::hook).map(|hook| hook.task.options.fields_since()).max()
-        };
         let since = match self {
-            Self::Open(new) => of_hooks(&new.settings),
-            Self::Configure(settings) => of_hooks(settings),
+            Self::Open(new) => new.settings.iter().map(JobSetting::since).max(),
+            Self::Configure(settings) => settings.iter().map(JobSetting::since).max(),
             Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
             Self::Retry(retry) => Some(retry.fields_since()),
             Self::Deliver(_) => Some(Version::V9),
@@ -217,6 +218,13 @@ impl JobAction {
 }
 
 impl JobSetting {
+    fn since(&self) -> Version {
+        match self {
+            Self::Paused(_) | Self::Priority(_) => Version::V9,
+            _ => self.hook().map_or(Version::V8, |hook| hook.task.options.fields_since()),
+        }
+    }
+
     pub(crate) fn hook(&self) -> Option<&Hook> {
         if let Self::OnFailure(hook) = self { hook.as_deref() } else { None }
     }

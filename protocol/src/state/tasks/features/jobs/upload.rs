@@ -180,9 +180,10 @@ impl Job {
     /// Returns a task as a member of this job, or refuses one that a retry could not repeat.
     fn member(&self, (id, number): MemberKey, task: &TaskDefinition) -> Result<TaskDefinition, Refused> {
         task.check()?;
-        let TaskDefinition { spec, plan, mut options } = task.clone().lifted();
+        let TaskDefinition { mut spec, plan, mut options } = task.clone().lifted();
         let has_owner = options.attached_to.is_some() || options.schedule.is_some() || options.replay_of.is_some();
         require(!has_owner && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
+        spec.priority = self.settings.priority.unwrap_or(spec.priority);
         options.is_child = self.owner.is_some();
         if !options.is_child {
             // Tenants take turns, so a large job blocks no other work (J11).

@@ -80,6 +80,10 @@ numbered! {
         3, V8 => pub max_failures: Option<u64>,
         /// The task that is submitted when the job fails.
         4, V8 => pub on_failure: Option<Box<Hook>>,
+        /// True if no member starts. Those that run go on.
+        5, V9 => pub is_paused: bool,
+        /// The priority that replaces those of its members.
+        6, V9 => pub priority: Option<i32>,
     }
 }
 
@@ -180,7 +184,8 @@ impl JobView {
     /// Returns an estimate of the time until the end, if the job goes on and its size is known.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
-        let expected = self.expected.filter(|_| self.stop.is_none() && self.ended.is_none())?;
+        let expected =
+            self.expected.filter(|_| self.stop.is_none() && self.ended.is_none() && !self.settings.is_paused)?;
         let left = expected.saturating_sub(self.counts.total()) + self.counts.unfinished();
         Duration::try_from_secs_f64(left as f64 / self.rate()?).ok()
     }

@@ -102,6 +102,18 @@ impl Permits {
         Some(PermitSeat { priority, turn })
     }
 
+    /// Gives a task another priority, and a seat among the tasks with that one. It keeps its stage and its permits.
+    pub(in crate::state::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
+        let Some(old) = self.tasks.get(&id).cloned() else { return };
+        self.index(id, &old, old.stage, false);
+        self.leave(id, &old, old.stage);
+        let seat = self.next_seat(id, &LimitedTask { priority, ..LimitedTask::clone(&old) }, old.stage);
+        if let Some(task) = self.edit(id, |task| (task.priority, task.seat) = (priority, seat)) {
+            self.index(id, &task, task.stage, true);
+            self.enter(id, &task);
+        }
+    }
+
     /// Adds a task that stands in line to the turns of its tenant, or removes it.
     pub(super) fn note_turn(&mut self, id: TaskId, task: &LimitedTask, is_in_line: bool) {
         for name in task.names.iter().filter(|_| task.seat.is_some()) {
