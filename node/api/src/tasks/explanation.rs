@@ -139,7 +139,7 @@ words! {
         NotHeld = "not-held",
         /// The worker handed the attempt back before it began.
         HandedBack = "handed-back",
-        /// An operator has paused this kind of task, or has to release this task. Or it cannot go on with its steps.
+        /// The kind or the job of the task is paused, or an operator has to release it. Or it cannot go on with its steps.
         Paused = "paused",
         /// All nodes that can run the task are drained.
         Drained = "drained",

@@ -8,7 +8,7 @@ mod steps;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::text::counted;
+use api::text::{counted, quoted};
 use api::types::{Budget, Explanation, Placement, Reason, ReasonCode, short};
 use jiff::SignedDuration;
 use protocol::state::{
@@ -289,8 +289,13 @@ impl Facts {
     /// Returns the reason why the job of the task holds it back.
     fn held_by_job(&self) -> Option<Reason> {
         let known = self.details.as_ref()?;
+        let job = known.definition.options.job.as_ref();
+        if known.is_job_paused {
+            let name = job.map_or_else(|| "NAME".to_owned(), |job| quoted(&job.name));
+            return Some(reason(ReasonCode::Paused, format!("its job is paused; use `tenure job resume {name}`")));
+        }
         let most = counted(known.job_limit?, "task");
-        let name = known.definition.options.job.as_ref().map(|job| format!(" `{}`", job.name.escape_debug()));
+        let name = job.map(|job| format!(" `{}`", job.name.escape_debug()));
         let text = format!("its job{} has reached its limit of {most} at a time", name.unwrap_or_default());
         Some(reason(ReasonCode::Limit, text))
     }

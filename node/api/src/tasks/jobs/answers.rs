@@ -57,6 +57,10 @@ pub struct Job {
     pub ended_at: Option<String>,
     /// The date at which the ended job will be removed.
     pub expires_at: Option<String>,
+    /// True if no task starts until the job is resumed. `state` does not show this.
+    pub is_paused: bool,
+    /// The priority that replaces those of its tasks, if one was set.
+    pub priority: Option<i32>,
     /// The number of tasks that may run at the same time.
     pub max_running: Option<u32>,
     /// The number of failed or lost tasks at which the job cancels those that wait.

@@ -46,6 +46,12 @@ pub struct NewJobSettings {
     /// A task that is submitted once if the job ends with failures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<NewTask>,
+    /// True pauses the job: its running tasks go on, and no other starts. False resumes it. Needs cluster version 9.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_paused: Option<bool>,
+    /// The priority that replaces that of its unfinished, later and retried tasks. Needs cluster version 9.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i32>,
 }
 
 /// A change of the settings of a job. A setting that is not named stays.

@@ -5,7 +5,7 @@ mod options;
 mod results;
 mod upload;
 
-use protocol::state::{JobAction, JobQuery, JobView, NewJob, Query, TaskChanges};
+use protocol::state::{JobAction, JobQuery, JobSetting, JobView, NewJob, Query, TaskChanges};
 
 use self::calls::{JobCalls, WantedRetry};
 pub use self::options::JobOptions;
@@ -79,6 +79,22 @@ impl Job {
     /// Changes the settings that `options` names, all or none. Tasks that run go on.
     pub async fn configure(&self, options: JobOptions) -> Result<JobView, Error> {
         self.calls.change(JobAction::Configure(options.0)).await
+    }
+
+    /// Starts no further task until [`Self::resume`]. Tasks that run go on. Needs cluster version 9.
+    pub async fn pause(&self) -> Result<JobView, Error> {
+        self.configure(JobOptions(vec![JobSetting::Paused(true)])).await
+    }
+
+    /// Lets the tasks of a paused job start again.
+    pub async fn resume(&self) -> Result<JobView, Error> {
+        self.configure(JobOptions(vec![JobSetting::Paused(false)])).await
+    }
+
+    /// Replaces the priority of the unfinished tasks, and of those that are added or retried later. A higher one goes
+    /// first. Needs cluster version 9.
+    pub async fn set_priority(&self, priority: i32) -> Result<JobView, Error> {
+        self.configure(JobOptions(vec![JobSetting::Priority(priority)])).await
     }
 
     /// Runs the failed and the cancelled tasks again, and returns their number. Each keeps its number in the job, and

@@ -29,6 +29,8 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
         created_at: date_of(view.created, calendar),
         ended_at: view.ended.and_then(|time| date_of(time, calendar)),
         expires_at: view.expires.and_then(|time| date_of(time, calendar)),
+        is_paused: settings.is_paused,
+        priority: settings.priority,
         max_running: settings.max_running,
         max_failures: settings.max_failures,
         keep_ms: millis(settings.keep.unwrap_or(JobSettings::KEEP)),

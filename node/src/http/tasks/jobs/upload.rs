@@ -37,7 +37,7 @@ pub(super) async fn configure(
         .map_err(|why| why.hint(r#"send for example {"set": {"max_running": 4}, "clear": ["on_failure"]}"#))?;
     if let Some(unknown) = clear.iter().find(|setting| matches!(setting, types::JobSetting::Other(_))) {
         return Err(Diagnostic::new(Code::Invalid, format!("unknown setting `{}`", unknown.as_str().escape_debug()))
-            .hint(format!("the settings are {}", types::JobSetting::WORDS.join(", "))));
+            .hint(format!("`clear` takes {}", types::JobSetting::WORDS.join(", "))));
     }
     let settings = settings(&state, set, &clear).await?;
     NamedJob::new(&state, &headers, name, id).change(JobAction::Configure(settings)).await
@@ -87,11 +87,13 @@ async fn settings(state: &HttpState, set: NewJobSettings, clear: &[types::JobSet
         Some(task) => Some(Box::new(state.hook(task).await?)),
         None => None,
     };
-    let all = [
+    let clearable = [
         (MaxRunning, set.max_running.is_some(), JobSetting::MaxRunning(set.max_running)),
         (MaxFailures, set.max_failures.is_some(), JobSetting::MaxFailures(set.max_failures)),
         (Keep, set.keep_ms.is_some(), JobSetting::Keep(set.keep_ms.map(Duration::from_millis))),
         (OnFailure, hook.is_some(), JobSetting::OnFailure(hook)),
     ];
-    Ok(all.into_iter().filter_map(|(name, is_set, new)| (is_set || clear.contains(&name)).then_some(new)).collect())
+    let named =
+        clearable.into_iter().filter_map(|(name, is_set, new)| (is_set || clear.contains(&name)).then_some(new));
+    Ok(named.chain(set.is_paused.map(JobSetting::Paused)).chain(set.priority.map(JobSetting::Priority)).collect())
 }

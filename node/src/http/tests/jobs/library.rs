@@ -35,11 +35,15 @@ async fn a_second_run_changes_the_settings_only_if_it_has_the_same_inputs() {
     run(1).add([1, 2].map(task)).await.unwrap();
 
     let mut job = run(2);
+    job.pause().await.unwrap();
+    job.set_priority(-3).await.unwrap();
     assert_eq!(job.add([1, 9].map(task)).await, Err(Error::Job(JobRefusal::OtherTask(2))));
     assert_eq!(job.status().await.unwrap().settings.max_running, Some(1));
     job.add([1, 2, 3].map(task)).await.unwrap();
     let closed = job.close().await.unwrap();
     assert_eq!((closed.counts.total(), closed.settings.max_running), (3, Some(2)));
+    assert_eq!((closed.settings.is_paused, closed.settings.priority), (true, Some(-3)));
+    assert!(!job.resume().await.unwrap().settings.is_paused);
 }
 
 #[tokio::test]
