@@ -50,6 +50,7 @@ fn the_commands_for_jobs_do_what_they_say() {
     missing_outputs_are_named_and_made_again(cluster);
     saved_outputs_are_not_made_again(cluster);
     lines_behind_a_slow_one_are_saved_and_delivered(cluster);
+    a_paused_job_says_why_it_waits(cluster);
     a_running_job_is_cancelled_before_it_is_removed(cluster);
     a_refused_job_leaves_nothing(cluster);
 }
@@ -160,6 +161,29 @@ fn lines_behind_a_slow_one_are_saved_and_delivered(cluster: &mut TestCluster) {
     assert_eq!(attached.code(), Some(0));
     assert!(fs::read_to_string(folder.join("4.out")).unwrap() == seq(4_000));
     cluster.until("the slow line is delivered, too", || delivered() == 3);
+}
+
+fn a_paused_job_says_why_it_waits(cluster: &mut TestCluster) {
+    let script = "echo said $0";
+    expect(run(cluster, "--job=held", script, "a b"), 0, "");
+    expect(job(cluster, "set held -j 0"), 2, "tenure job pause");
+    expect(job(cluster, "pause held"), 0, "");
+    expect(job(cluster, "retry held 2"), 0, "tenure job resume held");
+    expect(job(cluster, "set held --priority -2"), 0, "paused, priority -2");
+    let repeated = run(cluster, "--job=held --detach -j2 --timeout=1m", script, "a b");
+    expect(expect(repeated, 0, "its job is paused"), 0, "--attempt-timeout");
+    expect(job(cluster, "ls"), 0, "paused");
+    expect(job(cluster, "get held"), 0, "its job is paused");
+    assert_eq!(out(&job(cluster, "tasks held --state waiting -o name")).lines().count(), 1);
+
+    let (nodes, notes) = (cluster.processes.https().join(","), cluster.ledger("held-notes"));
+    let mut wait = command(&["--node", &nodes, "job", "wait", "held"], cluster.processes.folder());
+    let mut waiter = Running(wait.stderr(File::create(notes.path()).unwrap()).spawn().unwrap());
+    cluster
+        .until("the wait names the pause", || fs::read_to_string(notes.path()).unwrap().contains("its job is paused"));
+    expect(job(cluster, "resume held"), 0, "");
+    assert_eq!(waiter.code(), Some(0));
+    expect(job(cluster, "logs held 2"), 0, "said b");
 }
 
 fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {

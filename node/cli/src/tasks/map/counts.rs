@@ -1,6 +1,7 @@
 //! The progress of a run, and its summary.
 
 use api::diagnostic::Diagnostic;
+use api::types::TaskState;
 
 use super::ended::Ended;
 use crate::shell::exit::Exit;
@@ -12,8 +13,10 @@ use crate::shell::progress_line::ProgressLine;
 pub(super) struct Counts {
     lines: u64,
     failed: u64,
-    /// Number of lines of a job that were cancelled before they ran.
-    unstarted: u64,
+    lost: u64,
+    cancelled: u64,
+    /// True if a line may have failed because it is no JSON.
+    may_need_json: bool,
     /// Number of lines for which the command was run more than once.
     repeated: u64,
     /// Number of outputs that are cut in a way that only gets a warning.
@@ -32,7 +35,12 @@ impl Counts {
 
     pub(super) fn add(&mut self, ended: &Ended, is_cut: bool) {
         self.lines += 1;
-        self.failed += u64::from(ended.failure.is_some());
+        match ended.state {
+            TaskState::Lost => self.lost += 1,
+            TaskState::Cancelled => self.cancelled += 1,
+            _ => self.failed += u64::from(ended.failure.is_some()),
+        }
+        self.may_need_json |= ended.may_need_json;
         self.repeated += u64::from(ended.attempts > 1);
         self.cut += u64::from(is_cut && ended.lack.is_none());
         self.lacking += u64::from(ended.lack.is_some());
@@ -40,7 +48,7 @@ impl Counts {
 
     pub(super) fn add_unstarted(&mut self) {
         self.lines += 1;
-        self.unstarted += 1;
+        self.cancelled += 1;
     }
 
     /// Shows the progress of a run that takes longer. `open` tasks are in flight, and `waiting` results wait for an
@@ -79,12 +87,31 @@ impl Counts {
             (self.cut, "outputs are not whole"),
             (self.lacking, "outputs are missing or incomplete"),
             (self.failed, "lines failed"),
-            (self.unstarted, "lines were cancelled before they ran"),
+            (self.lost, "lines were lost"),
+            (self.cancelled, "lines were cancelled"),
         ] {
             if count > 0 {
                 output.note(format!("{count} of {} {what}", self.lines));
             }
         }
-        if self.failed + self.unstarted + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
+        if self.may_need_json {
+            output.note("hint: a failed line is no JSON; if the handler takes JSON, pass the lines through `jq -R .`");
+        }
+        if self.failed + self.lost + self.cancelled + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_that_is_cancelled_after_an_attempt_has_not_failed() {
+        let mut counts = Counts::default();
+        for state in [TaskState::Failed, TaskState::Cancelled, TaskState::Lost] {
+            counts.add(&Ended { failure: Some(state.to_string()), state, attempts: 1, ..Ended::default() }, false);
+        }
+        counts.add_unstarted();
+        assert_eq!((counts.failed, counts.cancelled, counts.lost), (1, 2, 1));
     }
 }

@@ -3,6 +3,7 @@
 use api::diagnostic::Diagnostic;
 use api::types::{self, TaskState};
 use sdk::handler::exec;
+use serde::de::IgnoredAny;
 
 use super::work::Task;
 use crate::tasks::history;
@@ -12,6 +13,8 @@ use crate::tasks::outputs::{CommandOutput, OutputError};
 #[derive(Debug, Default)]
 pub(super) struct Ended {
     pub(super) task: Task,
+    /// The state of its task. A refused line has the default.
+    pub(super) state: TaskState,
     pub(super) attempts: u32,
     /// The output of the command, also if the command failed.
     pub(super) output: CommandOutput,
@@ -22,6 +25,8 @@ pub(super) struct Ended {
     /// The warning of the worker about the result.
     pub(super) warning: Option<String>,
     pub(super) failure: Option<String>,
+    /// True if the task has failed, and its input was the line itself, which is no JSON.
+    pub(super) may_need_json: bool,
     /// The reason why the output cannot be delivered whole.
     pub(super) lack: Option<String>,
     /// Number of times that the line was run again because its output was missing.
@@ -35,8 +40,18 @@ impl Ended {
             Some(message) => format!("{}: {message}", view.state),
             None => view.state.to_string(),
         });
+        let text = &task.line.text;
+        // A job gives the summary of an input instead of the input.
+        let is_input =
+            task.line.payload == *text || view.summary.as_ref().is_some_and(|it| it.as_bytes() == text.as_slice());
+        let may_need_json = view.state == TaskState::Failed
+            && view.kind != exec::KIND
+            && is_input
+            && serde_json::from_slice::<IgnoredAny>(text).is_err();
         Self {
             task,
+            state: view.state.clone(),
+            may_need_json,
             attempts: history::tries(view),
             output: CommandOutput::of(view),
             is_value: is_done && view.kind != exec::KIND,
@@ -74,6 +89,18 @@ const REMAKES_MAX: u32 = 2;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tasks::map::input::Item;
+
+    #[test]
+    fn only_a_plain_line_that_was_the_input_may_need_json() {
+        let view = types::Task { kind: "resize".into(), state: TaskState::Failed, ..types::Task::default() };
+        for (text, payload, may_need) in
+            [("cat.jpg", "cat.jpg", true), ("7", "7", false), ("a,b", r#"["a","b"]"#, false)]
+        {
+            let line = Item { text: text.into(), payload: payload.into(), ..Item::default() };
+            assert_eq!(Ended::new(Task { line, id: "t1".into() }, &view).may_need_json, may_need, "{text}");
+        }
+    }
 
     #[test]
     fn the_cut_output_of_a_failed_line_is_not_reported_as_a_second_fault() {

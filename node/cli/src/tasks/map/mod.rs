@@ -63,7 +63,7 @@ use input::{Input, InputArgs};
 use printer::{Printer, ResultsArgs};
 use protocol::state::bounds::MAX_BYTES;
 use sdk::handler::exec::Waiting;
-use settings::settings;
+use settings::{at_a_time, settings};
 use shortage::Shortage;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -96,7 +96,7 @@ pub struct Args {
     #[arg(long, requires = "job", conflicts_with = "results")]
     detach: bool,
     /// Maximum number of tasks at a time [default: 256, for a job no limit]
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", value_parser = at_a_time)]
     jobs: Option<NonZeroU32>,
     /// Stop when this many lines have failed, and cancel the others
     #[arg(long, value_name = "N")]
@@ -156,7 +156,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             max_failures: args.max_failures.map(NonZeroU64::get),
             keep_ms: settings.keep_ms.take(),
             on_failure: settings.on_failure.take().map(|hook| *hook),
+            ..NewJobSettings::default()
         };
+        if args.detach && frame.timeout.is_some() {
+            frame.output.warning("--timeout limits only the upload; to limit each line, use --attempt-timeout");
+        }
         let printer = (!args.detach).then(|| Printer::new(&args.results, frame, None)).transpose()?;
         return job::map(name, input, settings, job_settings, printer, frame).await;
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::client::Cluster;
 use api::parse;
 use api::tasks::task;
-use api::types::{ReasonCode, Task, TaskState};
+use api::types::{Job, ReasonCode, Task, TaskState};
 use sdk::handler::exec::Waiting;
 
 use super::work::Open;
@@ -20,13 +20,24 @@ pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option
         tokio::time::sleep(INTERVAL).await;
         let task = first(&cluster, open).await;
         *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
-        if let Some(task) = task.filter(|task| task.state == TaskState::Pending && task.waits_for.is_none())
+        if let Some(task) = task
             && let Some(why) = obstacle(&cluster, &task).await
             && noted.as_ref() != Some(&why)
         {
             output.note(format!("{} waits: {why}", task.id));
             noted = Some(why);
         }
+    }
+}
+
+/// Warns if the first unfinished task of a job cannot start. This is for commands that do not wait for the job.
+pub(super) async fn warn_if_stuck(job: &Job, cluster: &Cluster, output: &Output) {
+    let cluster = cluster.clone().timeout(TIMEOUT);
+    if let Some(id) = job.first_unfinished.as_deref()
+        && let Ok(task) = cluster.fetch(task::GET.at(id)).await
+        && let Some(why) = obstacle(&cluster, &task).await
+    {
+        output.warning(&format!("{id} waits: {why}"));
     }
 }
 
@@ -45,6 +56,9 @@ async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
 /// Returns the reason why a task cannot start until an operator acts. The run goes on waiting, because the only node
 /// with a label may be restarting. A node of the first release gives no reasons.
 async fn obstacle(cluster: &Cluster, task: &Task) -> Option<String> {
+    if task.state != TaskState::Pending || task.waits_for.is_some() {
+        return None;
+    }
     if let Some(pause) = &task.pause {
         return Some(pause.why.clone());
     }

@@ -1,5 +1,6 @@
 //! The settings that all tasks of a run share.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
@@ -22,6 +23,12 @@ pub(super) fn settings(mut task: NewTask, output: &Output) -> Result<NewTask, Di
         task.keep_ms = Some(millis(KEEP_MIN));
     }
     Ok(task)
+}
+
+/// Parses the value of `--jobs`.
+pub(super) fn at_a_time(text: &str) -> Result<NonZeroU32, &'static str> {
+    text.parse()
+        .map_err(|_| "use a number of at least 1; to start no further task of a job, use `tenure job pause NAME`")
 }
 
 /// Returns true if a run may repeat a line whose result or output is lost.

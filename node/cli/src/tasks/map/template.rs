@@ -44,7 +44,8 @@ type Part = fn(&[u8]) -> &[u8];
 impl Template {
     /// Finds the placeholders in a command. If it has none, the cells become its last arguments.
     pub(super) fn parse(words: &[OsString], syntax: Syntax, header: &[String]) -> Result<Self, Diagnostic> {
-        let mut template = Self::default();
+        let has_list = words.iter().any(|word| matches!(word.as_bytes(), b":::" | b"::::"));
+        let mut template = Self { hint: has_list.then(|| LIST_HINT.to_owned()), ..Self::default() };
         for word in words {
             template.push(word.as_bytes(), syntax, header)?;
         }
@@ -254,6 +255,10 @@ fn without_last_slashes(path: &[u8]) -> &[u8] {
 /// The ends of placeholders, with the longer ones first.
 const PARTS: [(&str, Part); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
+/// The note for a list of arguments as GNU parallel takes it.
+const LIST_HINT: &str =
+    r"hint: `:::` is passed on unchanged; the lines come from stdin: `printf '%s\n' a b c | tenure map -- echo`";
+
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
@@ -351,6 +356,7 @@ mod tests {
         let hint = |command, syntax| parse(command, syntax).unwrap().hint.unwrap_or_default();
         assert!(hint("{/.}", Syntax::Line).contains("--paths") && hint("{2.}", Syntax::Paths).contains("--csv"));
         assert!(hint("{file}", Syntax::Numbers).contains("--header"));
+        assert!(hint("echo ::: a b", Syntax::Line).contains("from stdin"));
         assert!(hint("out-{#}", Syntax::Line).contains("TENURE_TASK"));
         assert_eq!(hint("{print} ${1} ${#} {}", Syntax::Line), "");
     }

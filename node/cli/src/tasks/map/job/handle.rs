@@ -15,6 +15,7 @@ use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
+use crate::tasks::map::work::Open;
 
 /// A job in a cluster that has answered.
 pub(super) struct JobHandle {
@@ -44,8 +45,8 @@ impl JobHandle {
         reconnecting(None, &self.output, request).await
     }
 
-    /// Shows the progress until the job has ended, and returns the job.
-    pub(super) async fn ended(&self) -> Result<Job, Diagnostic> {
+    /// Shows the progress until the job has ended, and returns the job. Keeps the task that it waits for in `awaited`.
+    pub(super) async fn ended(&self, awaited: &Open) -> Result<Job, Diagnostic> {
         let (mut waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
         // The first answer comes at once, so that a short wait names its task, too.
         let mut wait = None;
@@ -56,6 +57,7 @@ impl JobHandle {
                 return Ok(job);
             }
             waiting.name(job.first_unfinished.as_deref().and_then(|id| parse::task(id).ok()));
+            *awaited.lock() = job.first_unfinished.iter().cloned().collect();
             progress.show(&view::progress(&job), &self.output);
         }
     }

@@ -17,7 +17,7 @@ mod spool;
 mod upload;
 mod view;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::jobs::{self, JobIdQuery};
@@ -27,14 +27,17 @@ use attach::{Attachment, IfMissing};
 use handle::JobHandle;
 use upload::Upload;
 
-use super::expiry;
 use super::input::Input;
 use super::printer::{Printer, ResultsArgs};
 use super::settings::may_run_twice;
+use super::work::Open;
+use super::{expiry, progress};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted};
 use crate::tasks::outputs::erase;
+use crate::tasks::task_list::{self, Filter};
+use crate::tasks::task_logs::{self, Reading, Source};
 
 /// The verbs under `job`.
 #[derive(Debug, clap::Subcommand)]
@@ -46,6 +49,10 @@ pub enum Verb {
         /// Name of the job
         name: String,
     },
+    /// List the tasks of a job
+    Tasks(Tasks),
+    /// Print the log of one task of a job
+    Logs(Logs),
     /// Print the outputs of a job in the order of its lines, until it has ended
     ///
     /// Ctrl-C detaches, and the job goes on. Exits with 1 if a line has failed or an output is missing.
@@ -61,6 +68,16 @@ pub enum Verb {
     Retry(retry::Retry),
     /// Change or clear settings of a job; the others stay
     Set(settings::Set),
+    /// Start no further task of a job; those that run go on
+    Pause {
+        /// Name of the job
+        name: String,
+    },
+    /// Let the tasks of a paused job start again
+    Resume {
+        /// Name of the job
+        name: String,
+    },
     /// Cancel the tasks of a job that have not ended; its results stay
     Cancel {
         /// Name of the job
@@ -87,6 +104,27 @@ pub enum Verb {
     },
 }
 
+/// Flags of `job tasks`.
+#[derive(Debug, clap::Args)]
+pub struct Tasks {
+    /// Name of the job
+    name: String,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+/// Flags of `job logs`.
+#[derive(Debug, clap::Args)]
+pub struct Logs {
+    /// Name of the job
+    name: String,
+    /// Number of the task, as `job tasks` shows it [default: the first failed one, else the first unfinished, else the last]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    number: Option<u64>,
+    #[command(flatten)]
+    reading: Reading,
+}
+
 /// Flags of `job attach`.
 #[derive(Debug, clap::Args)]
 pub struct Attach {
@@ -108,6 +146,10 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls => view::list(frame).await?,
         Verb::Get { name } => view::get(&name, frame).await?,
+        Verb::Tasks(Tasks { name, filter }) => task_list::of_job(name, filter, frame).await?,
+        Verb::Logs(Logs { name, number, reading }) => {
+            return task_logs::print(Source::Job(name, number), reading, frame).await;
+        }
         Verb::Attach(Attach { name, from, results }) => {
             let work = async {
                 let job = JobHandle::find(&name, frame).await?;
@@ -118,6 +160,8 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Wait { name } => return until_stopped(wait(&name, frame), || detached(&name), frame).await,
         Verb::Retry(args) => retry::run(args, frame).await?,
         Verb::Set(args) => settings::set(args, frame).await?,
+        Verb::Pause { name } => settings::set_paused(&name, true, frame).await?,
+        Verb::Resume { name } => settings::set_paused(&name, false, frame).await?,
         Verb::Cancel { name } => {
             let job = frame.cluster()?.call(jobs::CANCEL, &name, &CancelJob::default()).await?;
             view::print(&job, &frame.output);
@@ -148,6 +192,7 @@ pub(super) async fn map(
         let (lines, name) = (counted(job.total, "line"), quoted(name));
         let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");
         view::confirm(&job, &done, &frame.output);
+        progress::warn_if_stuck(&job, &handle.cluster, &frame.output).await;
         view::note_retry(&job, &handle).await;
         Ok(Exit::OK)
     };
@@ -156,7 +201,11 @@ pub(super) async fn map(
 
 async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let handle = JobHandle::find(name, frame).await?;
-    let job = handle.ended().await?;
+    let (awaited, reported) = (Open::default(), RefCell::new(None));
+    let job = tokio::select! {
+        job = handle.ended(&awaited) => job?,
+        () = progress::follow(handle.cluster.clone(), &awaited, &reported, &frame.output) => unreachable!("it never ends"),
+    };
     view::print(&job, &frame.output);
     view::note_retry(&job, &handle).await;
     Ok(if job.state == JobState::Done { Exit::OK } else { Exit::FAILED })

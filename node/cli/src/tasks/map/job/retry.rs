@@ -13,6 +13,7 @@ use super::numbering;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
+use crate::tasks::map::progress::warn_if_stuck;
 use crate::tasks::options::changes::Changes;
 use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
 
@@ -67,6 +68,7 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
     if has_changes && answer.retried == 0 && answer.job.waiting > 0 {
         output.warning("only ended tasks get new options; for the waiting ones, use `tenure job cancel` first");
     }
+    warn_if_stuck(&answer.job, &handle.cluster, output).await;
     if left_out > 0 {
         let tasks = counted(left_out, "at-most-once task");
         output.warning(&format!(

@@ -1,16 +1,20 @@
-//! `tenure job set`: the settings of a job, which can change while it runs.
+//! `tenure job set`, `pause` and `resume`: the settings of a job, which can change while it runs.
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
 
+use api::compat::is_unknown_field;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::jobs;
-use api::types::{ConfigureJob, JobSetting, NewJobSettings, millis};
+use api::text::quoted;
+use api::types::{ConfigureJob, Job, JobSetting, NewJobSettings, millis};
 
+use super::handle::JobHandle;
 use super::view;
 use crate::shell::frame::Frame;
 use crate::tasks::hooks::HookArgs;
+use crate::tasks::map::settings::at_a_time;
 
 /// Flags of `job set`.
 #[derive(Debug, clap::Args)]
@@ -18,8 +22,11 @@ pub struct Set {
     /// Name of the job
     name: String,
     /// Maximum number of tasks at a time
-    #[arg(short, long, value_name = "N")]
+    #[arg(short, long, value_name = "N", value_parser = at_a_time)]
     jobs: Option<NonZeroU32>,
+    /// Priority of all its tasks that have not ended, and of later retries; a higher one goes first
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    priority: Option<i32>,
     /// Cancel the waiting tasks when this many have failed
     #[arg(long, value_name = "N")]
     max_failures: Option<NonZeroU64>,
@@ -48,6 +55,8 @@ pub(super) async fn set(args: Set, frame: &Frame) -> Result<(), Diagnostic> {
         max_failures: args.max_failures.map(NonZeroU64::get),
         keep_ms: args.keep.map(millis),
         on_failure: args.hook.task()?,
+        is_paused: None,
+        priority: args.priority,
     };
     if is_empty(&set) && args.clear.is_empty() {
         return Err(Diagnostic::new(Code::Usage, "no setting is named").hint("`tenure help job set` lists them"));
@@ -58,13 +67,44 @@ pub(super) async fn set(args: Set, frame: &Frame) -> Result<(), Diagnostic> {
         Setting::Keep => JobSetting::Keep,
         Setting::OnFailure => JobSetting::OnFailure,
     });
-    let change = ConfigureJob { id: None, set, clear: clear.collect() };
-    let job = frame.cluster()?.call(jobs::CONFIGURE, &args.name, &change).await?;
+    let job = configure(&args.name, set, clear.collect(), frame).await?;
     view::confirm(&job, &format!("{}: {}", job.name, view::settings(&job)), &frame.output);
     Ok(())
 }
 
+pub(super) async fn set_paused(name: &str, is_paused: bool, frame: &Frame) -> Result<(), Diagnostic> {
+    let set = NewJobSettings { is_paused: Some(is_paused), ..NewJobSettings::default() };
+    let job = configure(name, set, Vec::new(), frame).await?;
+    view::print(&job, &frame.output);
+    if is_paused {
+        frame.output.note(format!("no further task starts until `tenure job resume {}`", quoted(name)));
+    } else if job.has_ended {
+        view::note_retry(&job, &JobHandle::new(&job, frame)?).await;
+    }
+    Ok(())
+}
+
+async fn configure(name: &str, set: NewJobSettings, clear: Vec<JobSetting>, frame: &Frame) -> Result<Job, Diagnostic> {
+    let change = ConfigureJob { id: None, set, clear };
+    match frame.cluster()?.call(jobs::CONFIGURE, name, &change).await {
+        Err(error) if is_unknown_field(&error) => {
+            Err(error.hint("the node runs an earlier release; upgrade all nodes"))
+        }
+        answer => answer,
+    }
+}
+
 /// Returns true if no setting has a value.
 pub(super) fn is_empty(settings: &NewJobSettings) -> bool {
-    matches!(settings, NewJobSettings { max_running: None, max_failures: None, keep_ms: None, on_failure: None })
+    matches!(
+        settings,
+        NewJobSettings {
+            max_running: None,
+            max_failures: None,
+            keep_ms: None,
+            on_failure: None,
+            is_paused: None,
+            priority: None
+        }
+    )
 }

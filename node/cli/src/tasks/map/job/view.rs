@@ -167,6 +167,8 @@ pub(super) fn progress(job: &Job) -> String {
 /// Returns the settings of a job in words.
 pub(super) fn settings(job: &Job) -> String {
     let parts = [
+        job.is_paused.then(|| "paused".to_owned()),
+        job.priority.map(|priority| format!("priority {priority}")),
         job.max_running.map(|count| format!("{count} at a time")),
         job.max_failures.map(|count| format!("stops after {}", counted(count, "failure"))),
         Some(match &job.owner {
@@ -275,6 +277,9 @@ fn failure_cells(group: &JobFailureGroup, output: &Output) -> Vec<String> {
 }
 
 fn state(job: &Job, output: &Output) -> String {
+    if job.is_paused && !job.has_ended {
+        return output.paint(Paint::Odd, "paused");
+    }
     let paint = match job.state {
         JobState::Done => Paint::Good,
         JobState::Failed => Paint::Bad,
@@ -289,9 +294,9 @@ fn size(job: &Job) -> u64 {
     job.expected_tasks.unwrap_or(job.total)
 }
 
-/// Returns the rate of a job that has not ended, in a unit that suits it.
+/// Returns the rate of a job that goes on, in a unit that suits it.
 fn rate(job: &Job) -> Option<String> {
-    Some(match job.per_second.filter(|_| !job.has_ended)? {
+    Some(match job.per_second.filter(|_| !job.has_ended && !job.is_paused)? {
         rate if rate >= 10.0 => format!("{rate:.0}/s"),
         rate if rate >= 1.0 => format!("{rate:.1}/s"),
         rate if rate * 60.0 >= 1.0 => format!("{:.1}/min", rate * 60.0),
