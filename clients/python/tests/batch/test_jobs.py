@@ -100,6 +100,16 @@ class Jobs(RealCluster):
         self.assertRaisesRegex(TimeoutError, "0 of 3", job.wait, 0)
         self.assertRaisesRegex(TimeoutError, "task 1 of", list, job.results(0))
 
+    def test_a_pause_and_a_priority_outlast_a_second_run(self) -> None:
+        job = self.client.job("steered")
+        job.add("tenure.echo", [], priority=1)
+        assert (job.pause().is_paused, job.set_priority(5).priority) == (True, 5)
+        again = self.client.job(job.name)
+        again.add("tenure.echo", [1, 2], priority=1, max_running=1, close=True)
+        self.assertRaisesRegex(TimeoutError, "still paused: 0 of 2", again.wait, 0)
+        assert again.resume().priority == 5
+        assert list(again.results(60)) == [1, 2]
+
     def test_failures_are_reported_and_run_again(self) -> None:
         self.worker("--processes", "1")
         job = self.client.job("commands")

@@ -50,6 +50,18 @@ class AsyncJob:
         """Change settings at once. ``None`` restores the default."""
         return await self._call(self._job.configure, **settings)
 
+    async def pause(self) -> JobStatus:
+        """Start no further task until :meth:`resume`. Tasks that run go on."""
+        return await self._call(self._job.pause)
+
+    async def resume(self) -> JobStatus:
+        """Let the tasks of a paused job start again."""
+        return await self._call(self._job.resume)
+
+    async def set_priority(self, priority: int) -> JobStatus:
+        """Replace the priority of the unfinished tasks, and of later and retried ones."""
+        return await self._call(self._job.set_priority, priority)
+
     async def status(self) -> JobStatus:
         """Return the progress and the settings."""
         return await self._call(self._job.status)

@@ -124,6 +124,18 @@ class Job:
         except NotFound as error:
             raise NotFound(error.message, code=error.code, hint="give the settings of a new job to `add`") from None
 
+    def pause(self) -> JobStatus:
+        """Start no further task until :meth:`resume`. Tasks that run go on. Needs cluster version 9."""
+        return self._post("settings", {"set": {"is_paused": True}})
+
+    def resume(self) -> JobStatus:
+        """Let the tasks of a paused job start again."""
+        return self._post("settings", {"set": {"is_paused": False}})
+
+    def set_priority(self, priority: int) -> JobStatus:
+        """Replace the priority of the unfinished tasks, and of later and retried ones. Needs cluster version 9."""
+        return self._post("settings", {"set": {"priority": priority}})
+
     def status(self) -> JobStatus:
         """Return the progress and the settings."""
         return self._seen(self._http.send("GET", self._target()).json())
@@ -223,7 +235,8 @@ class Job:
         self._prepare_wait()
         status = self._seen((yield from poll(self._http, self._target(), has_ended, end, soon=wait.is_reported)))
         if not status.has_ended:
-            raise TimeoutError(f"job `{self.name}` is still {status.state}: {status.done} of {status.total} are done")
+            state = "paused" if status.is_paused else status.state
+            raise TimeoutError(f"job `{self.name}` is still {state}: {status.done} of {status.total} are done")
         yield status
 
     def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool) -> Steps[Any]:

@@ -48,6 +48,10 @@ class JobStatus:
     last_hook: str | None
     #: The id of the task whose step has its tasks as children.
     owner: str | None = None
+    #: True if no task starts until the job is resumed.
+    is_paused: bool = False
+    #: The priority that replaces those of its tasks, if one was set.
+    priority: int | None = None
 
 
 @dataclass(frozen=True)
@@ -72,4 +76,4 @@ def status_of(view: Mapping[str, Any]) -> JobStatus:
     """Return the status in an answer."""
     dates = {name: date_of(view.get(f"{name}_at")) for name in ("created", "ended", "expires")}
     spans = {"time_left": span_of(view.get("left_ms")), "keep": span_of(view["keep_ms"])}
-    return record(JobStatus, view, **dates, **spans, on_failure=hook_of(view))
+    return record(JobStatus, view, **dates, **spans, on_failure=hook_of(view), is_paused=bool(view.get("is_paused")))
