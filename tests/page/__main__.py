@@ -22,6 +22,7 @@ import fleet
 import history
 import keys
 import lists
+import logs
 import morning
 import named_jobs
 import overview
@@ -52,6 +53,7 @@ def main(binary: str, pictures: Path) -> None:
         history.check(browser, node)
         resources.check(browser, node)
         steps.check(browser, node)
+        logs.check(browser, node)
         lists.check(browser, node)
         morning.check(browser, node)
 

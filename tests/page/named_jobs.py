@@ -45,7 +45,7 @@ def read(browser: Browser) -> None:
     browser.click("failed or lost")
     browser.wait("document.querySelectorAll('.tasks tbody tr').length === 3")
     browser.run("document.querySelector('.tasks td a').click()")
-    browser.expect("#2 of the job")
+    browser.expect(" · job ", " #2", within=".summary")
 
 
 def enlarge(browser: Browser) -> None:

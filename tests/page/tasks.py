@@ -39,7 +39,7 @@ def failed_function(browser: Browser, task: str) -> None:
     browser.go(f"tasks/{task}")
     browser.expect("Traceback (most recent call last)", "in thumbnail", within="main section")
     browser.expect(f'thumbnail("ü.jpg", {LARGE})', "reading ü.jpg")
-    assert browser.text().count("ü.jpg is damaged") == 1, browser.text()
+    assert browser.text("main section").count("ü.jpg is damaged") == 1, browser.text()
     bars = browser.run("[...document.querySelectorAll('.attempts .fail')].map((bar) => bar.getBBox().x)")
     assert len(bars) == 2 and bars[0] < bars[1], bars
     browser.look("failed-function")
@@ -49,8 +49,8 @@ def failed_line(browser: Browser, cluster: Cluster) -> None:
     command = [cluster.binary, "map", "--retries=0", "--", "sh", "-c", 'echo "cannot read $0" >&2; exit 3']
     run = subprocess.run(command, input="my file\n", env=cluster.env, text=True, capture_output=True, check=False)
     browser.search(re.findall(r"\bt\d+\b", run.stderr)[0])
-    browser.expect("exit 3' 'my file'", "exit code 3", "printed only the error above")
-    assert browser.text().count("cannot read my file") == 1, browser.text()
+    browser.expect("exit 3' 'my file'", "exit code 3", "The attempt printed")
+    assert browser.text("main section").count("cannot read my file") == 1, browser.text()
     browser.look("failed-line")
 
 
@@ -60,7 +60,7 @@ def failed_script(browser: Browser, cluster: Cluster, node: str) -> None:
         task = post(node, "/v1/tasks", kind="parse", payload_text="seven", queue=True, retries=0)["id"]
         browser.go(f"tasks/{ended(node, task)}")
     assert browser.text("main pre").startswith("Traceback"), browser.text()
-    assert browser.text().count("invalid literal") == 1, browser.text()
+    assert browser.text("main section").count("invalid literal") == 1, browser.text()
 
 
 def progress(browser: Browser, task: str) -> None:

@@ -82,8 +82,9 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no folders, so a script imports each other one as `./NAME`.
-const FILES: [File; 31] = [
+const FILES: [File; 35] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
+    ("logs.css", "text/css; charset=utf-8", include_str!("page/assets/logs.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
     ("app.js", SCRIPT, include_str!("page/app.js")),
     ("api.js", SCRIPT, include_str!("page/api.js")),
@@ -98,7 +99,10 @@ const FILES: [File; 31] = [
     ("attempts.js", SCRIPT, include_str!("page/attempts.js")),
     ("steps.js", SCRIPT, include_str!("page/steps.js")),
     ("payload.js", SCRIPT, include_str!("page/payload.js")),
-    ("output.js", SCRIPT, include_str!("page/output.js")),
+    ("view.js", SCRIPT, include_str!("page/logs/view.js")),
+    ("log.js", SCRIPT, include_str!("page/logs/log.js")),
+    ("colours.js", SCRIPT, include_str!("page/logs/colours.js")),
+    ("escapes.js", SCRIPT, include_str!("page/logs/escapes.js")),
     ("dead.js", SCRIPT, include_str!("page/dead.js")),
     ("jobs.js", SCRIPT, include_str!("page/batch/jobs.js")),
     ("history.js", SCRIPT, include_str!("page/batch/history.js")),

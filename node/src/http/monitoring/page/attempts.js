@@ -3,6 +3,7 @@
 import { clock } from "./api.js";
 import { percent, roundTime, scale } from "./charts.js";
 import { h, remark, s } from "./dom.js";
+import { plain } from "./escapes.js";
 import { badge, span } from "./words.js";
 
 /** @typedef {import("./task.js").Task} Task */
@@ -39,7 +40,7 @@ export const attemptsOf = (task) => task.history.filter(({ event }) => event ===
     worker: [begin.worker_name, begin.label].filter(Boolean).join(" at "),
     from: begin.at_ms, until: begin.is_suspended ? begin.at_ms : end?.at_ms ?? task.ended_ms ?? null,
     state: state === "released" ? "taken back" : state,
-    why: end && ["failed", "released"].includes(state) ? end.text.replace(/^.*?: /, "") : "",
+    why: end && ["failed", "released"].includes(state) ? plain(end.text.replace(/^.*?: /, "")) : "",
   };
 });
 
@@ -110,7 +111,7 @@ function notes(task, { number, why }, all) {
   const late = task.history.filter(({ event, attempt }) => event === "late-result-refused" && attempt === number);
   const first = all.find((other) => other.why === why)?.number;
   // The history has only the beginning of a long error.
-  const isShown = !why || task.message?.startsWith(why.replace(/…$/, ""));
+  const isShown = !why || plain(task.message ?? "").startsWith(why.replace(/…$/, ""));
   const error = isShown ? [] : [first === number ? why : `for the same reason as #${first}`];
   return [...error, ...late.map(({ text }) => text)];
 }

@@ -9,6 +9,7 @@ import { Refused, enc, may, read } from "./api.js";
  * @property {string} text the readable form, or nothing if `note` gives a reason
  * @property {string} [note] a sentence about the input
  * @property {string} [raw] the input as it was submitted, if the readable form is no JSON
+ * @property {Record<string, string>} [headers]
  */
 /** @typedef {{exit_code: number | null, stdout: string, stderr: string, [field: string]: unknown}} Exit */
 
@@ -25,7 +26,7 @@ const DEPTH_MAX = 8;
 const cache = new Map();
 
 /**
- * Returns the input of a task that is not done, or the reason why it cannot be shown.
+ * Returns the input of a task, or the reason why it cannot be shown.
  * @param {string} id
  * @param {string} kind
  * @returns {Promise<Input>}
@@ -33,7 +34,8 @@ const cache = new Map();
 export async function inputOf(id, kind) {
   if (!may("submitter")) return { text: "", note: "Inputs need a token with the role submitter or a higher one." };
   try {
-    const input = cache.get(id) ?? readable(id, kind, await read(`/v1/tasks/${enc(id)}/input`));
+    const input = cache.get(id) ?? await read(`/v1/tasks/${enc(id)}/input`)
+      .then((answer) => ({ ...readable(id, kind, answer), headers: answer.headers }));
     if (cache.size >= CACHED_MAX) cache.clear();
     cache.set(id, input);
     return input;

@@ -5,6 +5,7 @@
 import { Cached, change, clock, enc, fitsPath, may, read } from "./api.js";
 import { percent, sum } from "./charts.js";
 import { address, block, button, chip, field, h, namedLink, remark, s, section, taskLink } from "./dom.js";
+import { plain } from "./escapes.js";
 import { TEXT_MAX, indented, parsed } from "./payload.js";
 import { badge, counted, date, number, relative, shortened, span } from "./words.js";
 
@@ -112,7 +113,7 @@ function axisOf(steps, intervals) {
   };
 }
 
-/** Returns the state of a step for people. @param {Step} step @param {Task} task */
+/** Returns the state of a step in more detail than its field has. @param {Step} step @param {Task} task */
 function stateOf({ state, kind, is_resting: isResting }, task) {
   if (state === "elapsed") return kind === "signal" ? "timed out" : "done";
   if (state !== "pending") return state;
@@ -122,8 +123,9 @@ function stateOf({ state, kind, is_resting: isResting }, task) {
 /** @param {Step} step @param {Task} task @param {Interval | null} interval */
 function title(step, task, interval) {
   const took = step.took_ms ?? (interval && interval.until - interval.from);
-  return h("div", {}, h("strong", {}, `${step.name} `), badge(stateOf(step, task)),
-    step.kind !== "run" && ` · ${step.kind}`, took !== null && ` · ${span(took)}`);
+  const state = stateOf(step, task);
+  return h("div", {}, h("strong", {}, `${step.name} `), badge(state, step.state),
+    step.kind !== "run" && ` · ${step.kind}`, state === "timed out" && " · timed out", took !== null && ` · ${span(took)}`);
 }
 
 /** @param {Step} step @param {Task} task @param {Interval | null} interval @param {Axis} axis */
@@ -157,7 +159,7 @@ function notes({ kind, state, until, attempt, is_reached: isReached, children, e
     isReached && attempt === 0 && ["taken over from an earlier task"],
   ].flatMap((note) => (note ? [" · ", ...note] : [])).slice(1);
   const failure = state === "pending" ? step.last_error : error;
-  return [all.length > 0 && h("small", {}, all), failure && h("small", { class: "error" }, failure)];
+  return [all.length > 0 && h("small", {}, all), failure && h("small", { class: "error" }, plain(failure))];
 }
 
 /** @param {Children} children */

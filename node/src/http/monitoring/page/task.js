@@ -2,13 +2,15 @@
 
 import { Refused, change, enc, may, read } from "./api.js";
 import { attemptsOf, durationOf, timeline } from "./attempts.js";
+import { coloured } from "./colours.js";
 import { LOST_WARNING, mayReplay } from "./dead.js";
 import { back, block, button, chip, facts, h, namedLink, progress, prose, remark, section, taskLink } from "./dom.js";
+import { plain } from "./escapes.js";
 import { expiredTask } from "./history.js";
-import { outputOf } from "./output.js";
 import { TEXT_MAX, exitOf, indented, inputOf } from "./payload.js";
 import { stepsOf, waitActions } from "./steps.js";
-import { badge, counted, date, relative, span } from "./words.js";
+import { logView } from "./view.js";
+import { badge, command, counted, date, relative, span } from "./words.js";
 
 /**
  * A task as `/v1/tasks` describes it. Its field `output` has the result, or the details of a failure.
@@ -77,12 +79,13 @@ const summary = (task, now) => h("p", { class: "dim summary" }, "Submitted ", su
   task.restarts !== undefined && ` · ${counted(task.restarts, "restart")}`,
   task.queued_signals !== undefined && ` · ${counted(task.queued_signals, "queued signal")}`,
   task.is_closing && " · closing",
-  task.job && [` · #${task.number} of the job `, namedLink("jobs", task.job)],
-  task.schedule && [" · run of ", namedLink("schedules", task.schedule)],
-  task.parent && [" · child of ", taskLink(task.parent)],
+  task.job && !task.is_child && [" · job ", namedLink("jobs", task.job), ` #${task.number}`],
+  task.schedule && [" · schedule ", namedLink("schedules", task.schedule)],
+  task.parent && [task.is_child ? " · child of " : " · submitted by ", taskLink(task.parent)],
   task.awaits && [" · waits for ", taskLink(task.awaits)],
   task.replay_of && [" · replays ", taskLink(task.replay_of)],
-  task.replay && [" · replayed as ", taskLink(task.replay)]);
+  task.replay && [" · replayed as ", taskLink(task.replay)],
+  command(task.summary));
 
 /** Returns the number of attempts, or the duration of the only one. @param {Task} task @param {number} now */
 const effort = (task, now) => (task.attempts > 1 || attemptsOf(task).at(-1)?.state === "suspended"
@@ -109,13 +112,13 @@ function action({ id, kind, state, is_final: isFinal, is_held: isHeld, replay, r
 /** Returns the reasons for the state of a task, as sentences. @param {Task} task @returns {Promise<string[]>} */
 async function reasons(task) {
   // For these states, the explanation only repeats the state or the message.
-  const plain = ["done", "cancelled", "lost"];
-  if (plain.includes(task.state) && !task.is_closing && (task.state === "done" || !task.step_count)) return [];
+  const obvious = ["done", "cancelled", "lost"];
+  if (obvious.includes(task.state) && !task.is_closing && (task.state === "done" || !task.step_count)) return [];
   /** @type {{reasons: {code?: string, text: string}[]}} */
   const found = await read(`/v1/tasks/${enc(task.id)}/explain`)
     .catch((error) => ({ reasons: [{ text: `the node gives no explanation: ${error.message}` }] }));
-  return found.reasons.filter(({ code = "" }) => !plain.includes(code))
-    .map(({ text }) => (task.message ? text.replace(`: ${task.message}`, "") : text));
+  return found.reasons.filter(({ code = "" }) => !obvious.includes(code))
+    .map(({ text }) => plain(task.message ? text.replace(`: ${task.message}`, "") : text));
 }
 
 /** @param {Task} task @param {string[]} why @param {Context["act"]} act */
@@ -126,12 +129,12 @@ const activity = (task, why, act) => h("section", { class: task.pause && "cautio
 
 /** Returns the error of a task with its traceback. @param {Task} task @param {string[]} why */
 function failure(task, why) {
-  const message = task.message || "No reason was given.";
+  const message = plain(task.message ?? "") || "No reason was given.";
   // The message repeats the end of the traceback. That of a command begins with the exit code.
   const trace = withoutEnd(withoutEnd(traceOf(task), message), message.replace(/^.*?: /, ""));
   const isError = task.state !== "cancelled";
   return h("section", { class: isError && "alarm" }, h("h2", {}, isError ? "Error" : "Reason"),
-    h("p", { class: "error" }, message), trace && block("Traceback", trace, "tail"), why.map(remark));
+    h("p", { class: "error" }, message), trace && coloured("Traceback", trace, "tail"), why.map(remark));
 }
 
 /** Returns the traceback of a function, or what a command wrote to stderr. @param {Task} task */
@@ -148,46 +151,47 @@ function traceOf({ state, output: text = "", output_encoding: encoding }) {
 const decoded = (text, encoding) =>
   (encoding === "base64" ? new TextDecoder().decode(Uint8Array.from(atob(text), (byte) => byte.charCodeAt(0))) : text);
 
-/** Returns a text without its last lines, if they are these. @param {string} text @param {string} end */
-const withoutEnd = (text, end) =>
-  (end && `\n${text}`.endsWith(`\n${end}`) ? text.slice(0, -end.length).trimEnd() : text);
+/** Returns an output without its last visible lines, if they are these. @param {string} text @param {string} end */
+function withoutEnd(text, end) {
+  const visible = plain(text).trimEnd();
+  if (!end || !`\n${visible}`.endsWith(`\n${end}`)) return text;
+  return text.split("\n", visible.split("\n").length - end.split("\n").length).join("\n").trimEnd();
+}
 
 /** @param {Task} task @param {string[]} why */
 function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }, why) {
   const exit = kind === "exec" && exitOf(whole);
   const [text, encoding] = exit ? [exit.stdout, exit.stdout_encoding] : [whole, wholeEncoding];
   return section("Result",
-    text ? block("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
+    text ? coloured("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
     exit && !!exit.cut && remark(exit.stdout_file ? `This is the end. See all with \`tenure task wait ${id}\`.`
       : `The output is cut. \`tenure task get ${id}\` says what is missing.`),
     encoding === "base64" && remark("The result is not text, so it is shown as base64."),
     text.length > TEXT_MAX && remark(`This is the beginning. See all with \`tenure task get ${id} -o json\`.`),
     exit && exit.stderr && h("details", {}, h("summary", {}, "stderr"),
-      block("stderr", decoded(exit.stderr, exit.stderr_encoding).slice(-TEXT_MAX))),
+      coloured("stderr", decoded(exit.stderr, exit.stderr_encoding).slice(-TEXT_MAX))),
     why.map(remark));
 }
 
 /** @param {Task} task */
 async function input(task) {
-  if (task.state === "done") {
-    const row = task.job && h("a", { href: `#/jobs/${enc(task.job)}?from=${task.number}` }, "See it in the job");
-    return section("Input", row || remark("The input of a task is removed when the task is done."));
+  if (task.state === "done" && !task.job) {
+    return section("Input", task.summary && block("Input", task.summary),
+      remark(`A task that is done keeps ${task.summary ? "only the beginning of its command" : "no input"}.`));
   }
-  const { text, note, raw } = await inputOf(task.id, task.kind);
+  const { text, note, raw, headers = {} } = await inputOf(task.id, task.kind);
+  const lines = Object.entries(headers).map((header) => header.join(": ")).join("\n");
   return section("Input", text && block("Input", text), note && remark(note),
-    raw && h("details", {}, h("summary", {}, "As it was submitted"), block("Submitted input", raw)));
+    raw && h("details", {}, h("summary", {}, "As it was submitted"), block("Submitted input", raw)),
+    lines && [remark("Headers"), block("Headers", lines)]);
 }
 
 /** @param {Task} task @param {number} attempt */
 async function output(task, attempt) {
-  const { text, note } = await outputOf(task.id, attempt);
-  const whole = text.trimEnd();
-  const rest = task.state === "failed" && attempt === task.attempts ? withoutEnd(whole, traceOf(task)) : whole;
   const numbers = Array.from({ length: Math.min(task.attempts, ATTEMPTS_MAX) }, (_, place) => task.attempts - place);
   const chips = numbers.reverse().map((one) => chip(`#${one}`, `#/tasks/${task.id}?attempt=${one}`, one === attempt));
-  const cut = rest ? "Then it printed the error above." : "The attempt printed only the error above.";
   return h("section", {}, h("div", { class: "row" }, h("h2", {}, "Output"), chips.length > 1 && chips),
-    rest && block("Output", rest, "tail"), remark(rest === whole ? note : cut));
+    await logView(task.id, attempt));
 }
 
 /** Returns an amount of memory in binary units. @param {number} bytes */

@@ -89,8 +89,7 @@ const STATES = {
  * Returns a state as a symbol and a word.
  * @param {string | undefined} state
  */
-export function badge(state = "unknown") {
-  const word = stateWord(state);
-  const [symbol, colour] = STATES[word] ?? ["·", "dim"];
+export function badge(state = "unknown", word = stateWord(state)) {
+  const [symbol, colour] = STATES[stateWord(state)] ?? ["·", "dim"];
   return h("span", { class: `whole ${colour}` }, h("span", { "aria-hidden": "true" }, `${symbol} `), word);
 }
