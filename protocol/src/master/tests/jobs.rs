@@ -29,7 +29,7 @@ fn with_two_slots() -> Bench {
     let mut bench = Bench::with_version(Version::V9);
     for node in [B, C] {
         let offer = WorkerOffer { build: Some(Build { speaks: Version::V9, release: "1".into() }), ..offer().into() };
-        bench.hear(node, ToMaster::Hello { epoch: bench.epoch, offer, held: Vec::new(), sent: bench.now });
+        bench.hello_offering(node, offer.into(), &[]);
     }
     bench.settle();
     bench
