@@ -347,6 +347,10 @@ deliberate_bugs! {
     JobOverlooksStops,
     /// Submits the hook of a job that a client has cancelled (J9).
     CancelFiresJobHook,
+    /// Lets a job reserve all that it announces (J10).
+    ReservesAllRoom,
+    /// Accepts requests beyond the quota of their prefix (D52).
+    IgnoresPrefixQuota,
     /// Grants members of a paused job (J15).
     GrantsPausedJob,
     /// Gives the new priority of a job only to later members (J16).

@@ -126,7 +126,7 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
-            Self::Replay(_) | Self::Erase(_) | Self::Remedy { .. } => Version::V9,
+            Self::Replay(_) | Self::Erase(_) | Self::SetPrefixQuota { .. } | Self::Remedy { .. } => Version::V9,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
@@ -184,6 +184,7 @@ impl Query {
             | Self::FailedHooks { .. }
             | Self::Waits(_)
             | Self::Erasures { .. }
+            | Self::PrefixQuotas
             | Self::LaterDemands { .. } => Version::V9,
             Self::Held(_)
             | Self::Capacities

@@ -78,6 +78,7 @@ impl Judge<'_> {
                 self.need(Operator, purge.filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
             }
             Operation::SetQuota(_)
+            | Operation::SetPrefixQuota { .. }
             | Operation::Pause(PauseOperation::DrainWorker(_) | PauseOperation::ResumeWorker(_)) => {
                 self.need(Operator, Scope::Everything)
             }

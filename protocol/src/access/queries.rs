@@ -101,6 +101,7 @@ impl Judge<'_> {
             | Query::Workers
             | Query::Pauses
             | Query::Room
+            | Query::PrefixQuotas
             | Query::Capacities
             | Query::UsedResources { .. }
             | Query::BareNodes

@@ -30,7 +30,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 141] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 143] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -57,6 +57,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 141] = [
     ("RequestBody::Write::RemoveEnded", Operator, Refused),
     ("RequestBody::Write::Report", Submitter, LookedUp),
     ("RequestBody::Write::SetQuota", Operator, Refused),
+    ("RequestBody::Write::SetPrefixQuota", Operator, Refused),
     ("RequestBody::Write::CreateJoinToken", Admin, Refused),
     ("RequestBody::Write::Join", Admin, Refused),
     ("RequestBody::Write::Token", Admin, Refused),
@@ -153,6 +154,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 141] = [
     ("RequestBody::Read::Totals", Observer, Allowed),
     ("RequestBody::Read::Cancelled", Observer, Allowed),
     ("RequestBody::Read::Room", Observer, Allowed),
+    ("RequestBody::Read::PrefixQuotas", Observer, Allowed),
     ("RequestBody::Read::Capacities", Observer, Allowed),
     ("RequestBody::Read::UsedResources", Observer, Allowed),
     ("RequestBody::Read::BareNodes", Observer, Allowed),

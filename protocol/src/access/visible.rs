@@ -60,6 +60,8 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
                 page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
             }
             Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
+            // The quota of a shorter prefix binds the client, too.
+            Answer::PrefixQuotas(all) => all.retain(|it| self.covers(&it.prefix) || self.prefix.starts_with(&it.prefix)),
             Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
             Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
             Answer::Pauses(pauses) => pauses.kinds.retain(|kind, _| self.covers(kind)),

@@ -169,11 +169,14 @@ impl State {
         let share = self.share_of_tasks();
         let room_beside_tasks = self.room_beside_tasks();
         let marks = self.share_of_marks();
+        let ceilings = self.prefix_quotas.beside(&self.keys);
+        let allowance = Allowance { ceilings, ..Allowance::new(self.quota, taken, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let submission = operation.submission().unwrap_or(Submission::NONE);
                 self.pauses.check_submission(submission.tasks, &self.tasks)?;
+                self.tasks.check_ceilings(submission, ceilings)?;
                 self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
             // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
@@ -184,7 +187,7 @@ impl State {
             Operation::Schedule(operation) => {
                 Schedules::check_clock(operation, now.date)?;
                 let (tasks, pauses) = (&mut self.tasks, &self.pauses);
-                let submitter = &mut Submitter { tasks, pauses, room, share, step };
+                let submitter = &mut Submitter { tasks, pauses, room, share, ceilings, step };
                 self.schedules.execute(operation, submitter)
             }
             Operation::SetDate(date) => {
@@ -193,13 +196,10 @@ impl State {
             }
             Operation::Job(job, action) => {
                 let tokens = (self.version >= Version::V9).then_some(&self.tokens);
-                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses, tokens };
+                let allowance = Allowance { tokens, of_job: ceilings.of(&job.name, &self.tasks), ..allowance };
                 self.tasks.change_job(job, action, allowance, step)
             }
-            Operation::Replay(replay) => {
-                let allowance = Allowance { quota: self.quota, taken, share, pauses: &self.pauses, tokens: None };
-                self.tasks.replay(replay, allowance, step).map(Answer::Replayed)
-            }
+            Operation::Replay(replay) => self.tasks.replay(replay, allowance, step).map(Answer::Replayed),
             Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),
             Operation::Remedy { task, remedy } => self.remedy(*task, remedy, changes),
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
@@ -233,6 +233,7 @@ impl State {
                 self.quota = quota.checked()?;
                 Ok(Answer::Ok)
             }
+            Operation::SetPrefixQuota { prefix, bytes } => self.set_prefix_quota(prefix, *bytes).map(|()| Answer::Ok),
             Operation::CreateJoinToken(token) => {
                 self.joins.create(*token, now, self.version)?;
                 Ok(Answer::Ok)
@@ -301,7 +302,8 @@ impl State {
 
     fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let limit = self.room_for_keys();
-        let context = WriteContext { time: self.time, limit, clients: &self.clients, rights: &self.rights };
+        let ceilings = self.prefix_quotas.beside(&self.tasks);
+        let context = WriteContext { time: self.time, limit, ceilings, clients: &self.clients, rights: &self.rights };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let revision = step.upcoming();
         match operation {

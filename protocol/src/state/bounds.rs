@@ -70,6 +70,8 @@ pub const MAX_BYTES: u64 = 512 * 1024 * 1024;
 pub const MAX_BACKLOG: u64 = 26 * 1024 * 1024;
 /// The smallest and the greatest quota, in bytes.
 pub const QUOTAS: std::ops::RangeInclusive<u64> = 64 * 1024 * 1024..=1024 * 1024 * 1024 * 1024;
+/// The greatest number of prefixes with a quota of their own.
+pub const MAX_PREFIX_QUOTAS: usize = 256;
 /// The greatest length of the name of a task kind, in bytes. It also applies to the names and values of labels.
 pub const MAX_KIND: usize = 256;
 /// The greatest number of claims on one right, granted or waiting. One step may have to grant all of them (F28).
@@ -358,7 +360,12 @@ impl Shares {
 impl Share {
     /// Returns true if so many bytes can be added.
     pub(super) fn has_room(self, bytes: u64) -> bool {
-        bytes <= self.limit.saturating_sub(self.taken)
+        bytes <= self.left()
+    }
+
+    /// Returns the bytes that can be added.
+    pub(super) fn left(self) -> u64 {
+        self.limit.saturating_sub(self.taken)
     }
 
     pub(super) fn capacity(self, resource: Resource) -> Capacity {
@@ -620,6 +627,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::Totals
         | Query::Cancelled
         | Query::Room
+        | Query::PrefixQuotas
         | Query::Capacities
         | Query::UsedResources { .. }
         | Query::BareNodes

@@ -234,6 +234,13 @@ pub enum Operation {
         /// The change that removes its obstacle.
         remedy: Remedy,
     },
+    /// Sets or clears the quota of a prefix. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    SetPrefixQuota {
+        /// The beginning of the names that count.
+        prefix: String,
+        /// The quota in bytes, or `None` to clear it.
+        bytes: Option<u64>,
+    },
 }
 
 impl Operation {
@@ -260,6 +267,7 @@ impl Operation {
             Self::Purge(purge) | Self::RemoveEnded(purge) => {
                 40 + purge.reason.len() + purge.filter.kind.as_ref().map_or(0, String::len)
             }
+            Self::SetPrefixQuota { prefix, .. } => 20 + prefix.len(),
             Self::Join(join) => 100 + join.name.len(),
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),

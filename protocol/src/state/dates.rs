@@ -65,9 +65,9 @@ impl State {
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
         self.review_due_runs(due, changes);
         let room = self.quota.left(self.bytes());
-        let share = self.share_of_tasks();
+        let (share, ceilings) = (self.share_of_tasks(), self.prefix_quotas.beside(&self.keys));
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, step };
+        let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
         let stuck = self.schedules.decide(due, &self.calendar, submitter);
         // A missed date may wait behind a new run.
         self.review_due_runs(due, changes);

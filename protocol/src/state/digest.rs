@@ -201,6 +201,8 @@ pub(super) enum Tag {
     Erased,
     /// A queued signal.
     QueuedSignal,
+    /// The quota of a prefix.
+    PrefixQuota,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -3,8 +3,8 @@
 //! An image is a sequence of records, each after its length. The order is:
 //!
 //! 1. the head, with all counters and the digest;
-//! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, and the
-//!    calendar unless it is empty;
+//! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, the quotas
+//!    of prefixes, and the calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records, unmet needs,
 //!    runners, reports, doubts and acknowledgements of tasks, spent keys, erased tasks, pins, limits, the tasks that name
@@ -98,6 +98,7 @@ impl State {
             .into_iter()
             .chain((version > Version::FIRST && !is_on(Bug::ForgetsVersion)).then_some(Item::Version(version)))
             .chain((quota != Quota::default() && !is_on(Bug::ForgetsQuota)).then_some(Item::Quota(quota)))
+            .chain(self.prefix_quotas.items())
             .chain((!calendar.is_empty()).then_some(Item::Calendar(calendar)))
             .chain(clients.into_items())
             .chain(nodes.into_items());
@@ -298,6 +299,8 @@ pub(super) enum Item {
     PermitClaim(TaskId),
     /// A range of erased tasks: its number, its first id and its last id. The tasks come before.
     Erased(u64, TaskId, TaskId),
+    /// The quota of a prefix, in bytes.
+    PrefixQuota(String, u64),
 }
 
 /// A record on its way into an image.
@@ -408,6 +411,9 @@ impl Restore {
             Item::Quota(quota) => {
                 state.quota = quota;
                 quota != Quota::default() && quota.checked().is_ok()
+            }
+            Item::PrefixQuota(prefix, bytes) => {
+                state.version >= Version::V9 && state.set_prefix_quota(&prefix, Some(bytes)).is_ok()
             }
             Item::Client { id, ttl, deadline, first_incomplete, about } => {
                 self.client = Some(id);

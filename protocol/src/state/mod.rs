@@ -35,6 +35,7 @@ mod keys;
 mod nodes;
 mod outside;
 mod owners;
+mod prefix_quotas;
 mod query;
 mod rights;
 mod roster;
@@ -71,6 +72,7 @@ pub use image::{ImageError, Restore, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
+pub use prefix_quotas::PrefixQuota;
 pub use query::Query;
 pub use rights::shards::{
     Holding, SetId, SetLine, SetPurpose, SetRange, ShardAction, ShardAnswer, ShardChange, ShardGrant, ShardMember,
@@ -126,6 +128,7 @@ pub use self::keys::{
 };
 use self::nodes::Nodes;
 pub use self::nodes::defaults::KindDefaults;
+use self::prefix_quotas::PrefixQuotas;
 use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
 use self::tasks::Tasks;
@@ -170,6 +173,7 @@ pub struct State {
     former_voters: FormerVoters,
     version: Version,
     quota: Quota,
+    prefix_quotas: PrefixQuotas,
     joins: Joins,
     tokens: Tokens,
     schedules: Schedules,
@@ -266,6 +270,7 @@ impl State {
             Query::Offering(kind) => Answer::Nodes(self.offering(kind)),
             Query::VoterNodes => Answer::Nodes(self.voter_views()),
             Query::Room => Answer::Room(self.room()),
+            Query::PrefixQuotas => Answer::PrefixQuotas(self.prefix_quota_views()),
             Query::Right { right, after } => Answer::Right(Box::new(self.rights.view(right, *after))),
             Query::Waiters(right) => Answer::Waiters(self.rights.waiters(right)),
             Query::Rights { after, limit } => Answer::Rights(self.rights.page(after.as_ref(), *limit)),
@@ -525,6 +530,7 @@ impl State {
             self.counters.digest(),
             self.version_digest(),
             self.quota_digest(),
+            self.prefix_quotas.digest(),
             self.joins.digest(),
             self.tokens.digest(),
             self.schedules.digest(),

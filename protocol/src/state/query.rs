@@ -328,6 +328,8 @@ pub enum Query {
         /// The greatest number of tasks in the answer.
         limit: u32,
     },
+    /// The quotas of all prefixes. Answered with [`Answer::PrefixQuotas`]. Since [`Version::V9`].
+    PrefixQuotas,
 }
 
 impl Query {

@@ -9,8 +9,8 @@ use crate::state::{
     ActorAnswer, ActorKindView, ActorLine, ActorView, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed,
     Counted, DeadLetter, Description, FailedHooks, FrozenState, Holding, JobAnswer, JobView, JoinedWorker, KeyPage,
     KindView, LaterDemands, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView,
-    PlanView, Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey, Runner,
-    ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
+    PlanView, PrefixQuota, Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey,
+    Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
     StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
 };
 use crate::task_history::HistoryPage;
@@ -131,6 +131,7 @@ contents! {
     RosterView: Answer::Roster(roster) => *roster,
     Vec<Capacity>: Answer::Capacities(all) => all,
     Room: Answer::Room(room) => room,
+    Vec<PrefixQuota>: Answer::PrefixQuotas(all) => all,
     EventPage: Answer::Events(page) => *page,
     FrozenState: Answer::Frozen(state) => *state,
     Option<Bytes>: Answer::FrozenChunk(chunk) => chunk,

@@ -217,6 +217,8 @@ pub enum Answer {
     Erased(Box<Erased>),
     /// A page of the erased tasks.
     Erasures(Box<Erasures>),
+    /// The quotas of prefixes, in the order of the prefixes.
+    PrefixQuotas(Vec<super::PrefixQuota>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -20,6 +20,10 @@ numbered! {
         5, V8 => pub quota: u64,
         /// The name of a method of an actor.
         6, V9 => pub method: String,
+        /// A prefix that has a quota.
+        7, V9 => pub prefix: String,
+        /// The quota of that prefix, in bytes.
+        8, V9 => pub prefix_quota: u64,
     }
 }
 
@@ -147,6 +151,14 @@ impl RefusalCode {
     pub const MEMBER_INPUT: Self = Self(244);
     /// A schedule has changed since the client has read it.
     pub const SCHEDULE_CHANGED: Self = Self(255);
+    /// The request adds this [`Refusal::number`] of bytes, so the [`Refusal::prefix`] needs this [`Refusal::quota`].
+    pub const PREFIX_QUOTA: Self = Self(260);
+    /// The prefix of a quota is empty, or the quota exceeds 1 TiB.
+    pub const PREFIX_SETTING: Self = Self(261);
+    /// Too many prefixes would have a quota.
+    pub const MANY_PREFIXES: Self = Self(262);
+    /// The prefix of a quota overlaps this other [`Refusal::prefix`].
+    pub const NESTED_PREFIX: Self = Self(263);
 }
 
 impl std::fmt::Display for RefusalCode {

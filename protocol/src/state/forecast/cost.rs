@@ -45,6 +45,7 @@ impl State {
             | Operation::Acknowledge(tasks)
             | Operation::Erase(tasks)
             | Operation::Job(_, JobAction::Deliver(tasks)) => tasks.len(),
+            Operation::SetPrefixQuota { .. } => self.contents().tasks() as usize + self.keys.len(),
             Operation::DeclareDefaults(_, defaults) => defaults.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),

@@ -33,6 +33,7 @@ use super::bounds::{
 use super::clients::Clients;
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
+use super::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use super::rights::Rights;
 use super::{ClusterChange, Life, Permissions, Refused, Step};
 use crate::mutants::{Bug, is_on};
@@ -51,6 +52,8 @@ pub(super) struct Keys {
     /// The time in milliseconds by which the date is ahead of the cluster's clock. `None` until the tree has a root.
     date_ahead_ms: Option<u64>,
     bytes: u64,
+    /// The sizes of the keys under the prefixes that have a quota.
+    by_prefix: PrefixBytes,
     digest: Sum,
 }
 
@@ -60,6 +63,7 @@ pub(super) struct WriteContext<'a> {
     pub(super) time: ClusterTime,
     /// The greatest total size of all keys, in bytes.
     pub(super) limit: u64,
+    pub(super) ceilings: Ceilings<'a>,
     /// The client sessions, which can own keys.
     pub(super) clients: &'a Clients,
     /// The rights, for conditions of transactions.
@@ -108,9 +112,7 @@ impl Keys {
         let writing = &mut Writing { revision, time: context.time, changes };
         let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
         let attributes = self.has_tree().then(plain);
-        if !self.has_room(&key, weight(&key, &value, attributes.as_ref()), context.limit) {
-            return Err(full());
-        }
+        self.check_room(&key, weight(&key, &value, attributes.as_ref()), context)?;
         if let Some(owner) = put.owner {
             context.clients.require(owner)?;
             if old.is_none_or(|old| old.owner != Some(owner))
@@ -307,10 +309,13 @@ impl Keys {
         self.owned.get(&owner).is_none_or(|owned| owned.keys.len() < keys && owned.bytes + key.len() <= bytes)
     }
 
-    /// Returns true if a key may have this size. A write that frees room is always possible.
-    fn has_room(&self, key: &str, bytes: u64, limit: u64) -> bool {
+    /// Refuses to give a key this size if that does not fit. A write that frees room is always possible.
+    fn check_room(&self, key: &str, bytes: u64, context: &WriteContext<'_>) -> Result<(), Refused> {
         let freed = || self.values.get(key).map_or(0, |old| weight(key, &old.value, old.attributes.as_deref()));
-        self.bytes + bytes <= limit || bytes <= freed() || self.bytes - freed() + bytes <= limit
+        let growth = || bytes.saturating_sub(freed());
+        context.ceilings.check(self, std::iter::once_with(|| (key, growth())))?;
+        let left = context.limit.saturating_sub(self.bytes);
+        if bytes <= left || growth() <= left { Ok(()) } else { Err(full()) }
     }
 
     /// Sets a key, and reports the change to plain watches and to the tree.
@@ -339,7 +344,9 @@ impl Keys {
         let digest = value.fingerprint(&key);
         self.digest.add(digest);
         self.digest.add(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(&key)));
-        self.bytes += weight(&key, &value, attributes.as_ref());
+        let bytes = weight(&key, &value, attributes.as_ref());
+        self.bytes += bytes;
+        self.by_prefix.change(&key, |sum| *sum += bytes);
         let stored = Stored { value, digest, attributes: attributes.map(Arc::new) };
         self.hidden.count += usize::from(!stored.is_open());
         match self.values.insert(key.clone(), stored) {
@@ -372,7 +379,9 @@ impl Keys {
         self.index_hidden(key);
         self.digest.remove(*digest);
         self.digest.remove(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(key)));
-        self.bytes -= weight(key, value, attributes.as_deref());
+        let bytes = weight(key, value, attributes.as_deref());
+        self.bytes -= bytes;
+        self.by_prefix.change(key, |sum| *sum -= bytes);
         if let Some(owner) = value.owner
             && let Some(owned) = self.owned.get_mut(&owner)
         {
@@ -385,6 +394,19 @@ impl Keys {
         if let Some(expires) = value.expires {
             self.expiries.remove(&(expires, key.clone()));
         }
+    }
+}
+
+impl Charged for Keys {
+    fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
+        self.by_prefix = prefixes.zeroed();
+        for (key, Stored { value, attributes, .. }) in &self.values {
+            self.by_prefix.change(key, |sum| *sum += weight(key, value, attributes.as_deref()));
+        }
+    }
+
+    fn taken_by(&self, prefix: &str) -> u64 {
+        self.by_prefix.of(prefix)
     }
 }
 
@@ -419,7 +441,8 @@ fn weight(key: &str, value: &Value, attributes: Option<&Attributes>) -> u64 {
 impl Keys {
     /// Computes hash, size and indexes again from the values, and compares them.
     pub(super) fn assert_coherent(&self, clients: &Clients) {
-        let mut again = Self { date_ahead_ms: self.date_ahead_ms, ..Self::default() };
+        let mut again =
+            Self { date_ahead_ms: self.date_ahead_ms, by_prefix: self.by_prefix.zeroed(), ..Self::default() };
         for (key, stored) in &self.values {
             assert_eq!(stored.value.fingerprint(key), stored.digest, "the digest of {key} drifted");
             assert!(stored.value.created <= stored.value.modified);

@@ -256,7 +256,7 @@ impl Draft<'_, '_> {
             && value.value.len() <= self.limits.value
             && attributes.access.size() <= MAX_ACCESS_BYTES;
         require(fits, TreeFault::TooLarge)?;
-        require(self.keys.has_room(key, weight(key, value, Some(attributes)), self.context.limit), TreeFault::Full)
+        self.keys.check_room(key, weight(key, value, Some(attributes)), self.context).map_err(|_| TreeFault::Full)
     }
 
     /// Lets a parent count its children from here on. A folder becomes an empty key, which is no change of the tree.

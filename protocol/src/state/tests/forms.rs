@@ -9,8 +9,8 @@ use crate::state::tasks::features::reports::Notes;
 use crate::state::tasks::features::schedules::{RunSummary, ScheduleRecord};
 use crate::state::{
     Command, Failing, FailureNotice, JobRetry, JobSettings, JobView, MemberView, NewJob, Options, PolicyChoices,
-    Refusal, Replay, ScheduleDefinition, ScheduleDetails, StepRecord, TaskChanges, TaskDetails, TaskSearch,
-    WorkerOffer,
+    PrefixQuota, Refusal, Replay, ScheduleDefinition, ScheduleDetails, StepRecord, TaskChanges, TaskDetails,
+    TaskSearch, WorkerOffer,
 };
 use crate::task_history::{HistoryPage, HistorySearch, PastTask};
 use crate::types::ClusterTime;
@@ -55,6 +55,7 @@ fn forms_never_change() {
     HistoryPage::check_fields(&mut forms);
     Erased::check_fields(&mut forms);
     Erasures::check_fields(&mut forms);
+    PrefixQuota::check_fields(&mut forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };

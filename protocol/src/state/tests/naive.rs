@@ -221,6 +221,7 @@ impl Naive {
             }
             Operation::Roster(_)
             | Operation::SetQuota(_)
+            | Operation::SetPrefixQuota { .. }
             | Operation::CreateJoinToken(_)
             | Operation::Join(_)
             | Operation::Token(_)

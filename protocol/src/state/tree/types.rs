@@ -192,7 +192,7 @@ pub enum TreeFault {
     /// The key, the value or the access list is too large.
     #[error("the key, the value or the access list is too large")]
     TooLarge,
-    /// The cluster has reached its quota.
+    /// The cluster, or the prefix of the key, has reached its quota.
     #[error("the cluster is full")]
     Full,
     /// The session that should own the key has ended.

@@ -1,6 +1,7 @@
 //! The check of tests that no sum or index has drifted from the records.
 
 use crate::state::image::Entry;
+use crate::state::prefix_quotas::Charged as _;
 use crate::state::tasks::{Records, Tasks};
 
 impl Tasks {
@@ -8,6 +9,7 @@ impl Tasks {
     pub(in crate::state) fn assert_coherent(&self) {
         let mut fresh = Self { version: self.version, permits: self.permits.without_tasks(), ..Self::default() };
         fresh.records.weigh(self.records.sizes().weights);
+        fresh.count_prefixes(self.records.by_prefix());
         fresh.restore_totals(self.totals());
         for stored in self.records.values() {
             stored.assert_coherent();

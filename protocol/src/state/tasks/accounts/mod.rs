@@ -4,5 +4,6 @@
 mod audit;
 mod hashes;
 mod image;
+mod prefixes;
 mod resources;
 mod sizes;

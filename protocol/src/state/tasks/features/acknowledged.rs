@@ -115,6 +115,7 @@ impl Tasks {
         let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
         if is_new {
             self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
+            self.records.set_yielding(id, rank != Rank::Pinned);
         }
         is_new
     }
@@ -124,6 +125,7 @@ impl Tasks {
         if self.acknowledged.unrank(id) {
             let rank = self.rank(id, self.records[&id].stage());
             self.acknowledged.tasks.insert((rank, id));
+            self.records.set_yielding(id, rank != Rank::Pinned);
         }
     }
 

@@ -20,6 +20,7 @@ use crate::state::bounds::{MAX_EFFECTS, Quota, check_key};
 use crate::state::clients::Clients;
 use crate::state::counters::Counters;
 use crate::state::keys::{Keys, WriteContext};
+use crate::state::prefix_quotas::Ceilings;
 use crate::state::rights::Rights;
 use crate::state::{Delete, Expect, Put, Refused, Step};
 use crate::wire::MAX_VALUE;
@@ -127,7 +128,8 @@ impl Metadata<'_> {
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         for effect in effects {
             let limit = self.quota.left(self.others + counters.bytes());
-            let context = WriteContext { time: step.time, limit, clients: self.clients, rights: self.rights };
+            let (clients, rights) = (self.clients, self.rights);
+            let context = WriteContext { time: step.time, limit, ceilings: Ceilings::NONE, clients, rights };
             match effect {
                 TaskEffect::Put { key, value } => {
                     keys.require_unowned(key)?;

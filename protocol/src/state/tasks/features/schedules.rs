@@ -41,6 +41,7 @@ use crate::state::answer::require;
 use crate::state::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::image::Item;
+use crate::state::prefix_quotas::Ceilings;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::check_survival;
 use crate::state::tasks::definition::once_keys::{overlap_key, schedule_key};
@@ -241,6 +242,7 @@ pub(in crate::state) struct Submitter<'a, 'b> {
     pub(in crate::state) room: u64,
     /// The share of all tasks.
     pub(in crate::state) share: Share,
+    pub(in crate::state) ceilings: Ceilings<'a>,
     pub(in crate::state) step: &'a mut Step<'b>,
 }
 
@@ -389,6 +391,7 @@ impl ScheduleRecord {
 impl Submitter<'_, '_> {
     fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
         task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        self.tasks.check_ceiling(&task, self.ceilings)?;
         self.tasks.submit_one(task, None, self.pauses, (&mut self.room, &mut self.share), self.step)
     }
 }

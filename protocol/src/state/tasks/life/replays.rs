@@ -109,8 +109,11 @@ impl Tasks {
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok((task, lacks)) => {
                     work += task.size() + self.workflows.bytes_of(dead);
-                    self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
-                        .map(|replay| Replayed::new(replay, lacks))
+                    let fits = self.check_ceiling(&task, allowance.ceilings);
+                    fits.and_then(|()| {
+                        self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
+                    })
+                    .map(|replay| Replayed::new(replay, lacks))
                 }
                 Err(instead) => Ok(instead),
             };

@@ -10,6 +10,7 @@
 //! * A once key is taken at least until the `keep` time of its task has ended, unless an operator removes the task.
 
 pub(super) mod counts;
+mod prefixes;
 pub(super) mod record;
 pub(super) mod setbacks;
 pub(super) mod stored_task;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use self::counts::{Counts, KindCounts, LiveCounts, Totals};
+use self::prefixes::PrefixSizes;
 use self::record::Record;
 use self::stored_task::{StoredTask, Weights};
 use crate::state::compat::PackedOptions;
@@ -38,6 +40,7 @@ pub(super) struct Records {
     counts: Counts,
     kinds: KindCounts,
     sizes: Sizes,
+    prefixes: PrefixSizes,
     digest: Sum,
 }
 
@@ -114,7 +117,9 @@ impl Records {
         let stored = self.all.get_mut(&id).ok_or(Refused::NotFound)?;
         let before = stored.weight(self.sizes.weights);
         if stored.open(unpacked) {
-            self.sizes.resize_live(before, stored.weight(self.sizes.weights));
+            let after = stored.weight(self.sizes.weights);
+            self.sizes.resize_live(before, after);
+            self.prefixes.sum_of(&stored.record()).resize(before, after);
         }
         stored.live_mut().ok_or(Refused::Ended)
     }
@@ -122,7 +127,9 @@ impl Records {
     /// Replaces the options of an [open](Self::open) record.
     pub(super) fn set_options(&mut self, id: TaskId, options: PackedOptions) {
         let record = self.all.get_mut(&id).and_then(StoredTask::live_mut).expect("the record is open");
-        self.sizes.resize_live(record.options.size() as u64, options.size() as u64);
+        let (before, after) = (record.options.size() as u64, options.size() as u64);
+        self.sizes.resize_live(before, after);
+        self.prefixes.sum_of(record).resize(before, after);
         record.options = options;
     }
 
@@ -135,7 +142,8 @@ impl Records {
         follow: impl FnOnce(&Record, &TaskState) -> T,
     ) -> T {
         let stored = self.all.get_mut(&id).expect("only a recorded task moves");
-        self.sizes.resize_live(stored.weight(self.sizes.weights), 0);
+        let before = stored.weight(self.sizes.weights);
+        self.sizes.resize_live(before, 0);
         self.counts.attempts += u64::from(matches!(state, TaskState::Assigned { .. }));
         self.counts.results_recorded += u64::from(matches!(state, TaskState::Done { .. }));
         let record = stored.live_mut().expect("a task that has ended stays as it is");
@@ -144,9 +152,11 @@ impl Records {
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
-        let (followed, account) = (follow(record, &old), Account::of(record));
+        let (followed, account, sum) = (follow(record, &old), Account::of(record), self.prefixes.sum_of(record));
         stored.settle();
-        self.sizes.add(account, stored.weight(self.sizes.weights));
+        let after = stored.weight(self.sizes.weights);
+        self.sizes.add(account, after);
+        sum.resize(before, after);
         followed
     }
 
@@ -165,6 +175,7 @@ impl Records {
     /// Removes the record of an ended task, and frees its once key.
     pub(super) fn erase(&mut self, id: TaskId) -> Record {
         let record = self.take(id);
+        self.prefixes.forget(id);
         if let Some(key) = record.taken_key() {
             self.free_key(key);
         }
@@ -201,9 +212,11 @@ impl Records {
     }
 
     fn put(&mut self, record: Record) {
-        let (id, account) = (record.id(), Account::of(&record));
+        let (id, account, sum) = (record.id(), Account::of(&record), self.prefixes.sum_of(&record));
         let stored = StoredTask::from(record);
-        self.sizes.add(account, stored.weight(self.sizes.weights));
+        let weight = stored.weight(self.sizes.weights);
+        self.sizes.add(account, weight);
+        sum.resize(0, weight);
         self.all.insert(id, stored);
     }
 
@@ -212,6 +225,7 @@ impl Records {
         let weight = stored.weight(self.sizes.weights);
         let record = Arc::unwrap_or_clone(stored.into_record());
         self.sizes.change(Account::of(&record), |sum| *sum -= weight);
+        self.prefixes.sum_of(&record).resize(weight, 0);
         record
     }
 }

@@ -110,12 +110,14 @@ impl Jobs {
     pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: Phase) {
         self.by_task.insert(member.task, (key, phase));
         self.by_phase.insert((id, phase, number));
+        self.count_member(key, &member, |sum, bytes| *sum += bytes);
         self.members.insert(&key, member);
         self.edit(id, |status| status.count(phase, |count| *count += 1));
     }
 
     pub(super) fn remove_member(&mut self, key @ (id, number): MemberKey) -> Member {
         let member = self.members.remove(&key).expect("the caller has found it");
+        self.count_member(key, &member, |sum, bytes| *sum -= bytes);
         let (_, phase) = self.by_task.remove(&member.task).expect("each member is in the index");
         self.by_phase.remove(&(id, phase, number));
         self.edit(id, |status| status.count(phase, |count| *count -= 1));

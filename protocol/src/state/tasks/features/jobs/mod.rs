@@ -22,6 +22,7 @@ mod records;
 mod requests;
 mod retry;
 mod settings;
+mod sizes;
 mod source_line;
 mod upload;
 mod views;
@@ -36,6 +37,7 @@ use self::records::{Member, MemberKey, Phase, Status};
 pub use self::requests::{
     JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, MemberFilter, MemberRange, NewJob,
 };
+use self::sizes::Sizes;
 pub use self::source_line::SourceLine;
 pub(in crate::state) use self::upload::Allowance;
 pub use self::views::{
@@ -55,6 +57,7 @@ pub(in crate::state::tasks) struct Jobs {
     records: Table<Arc<Job>>,
     statuses: Table<Status>,
     members: Table<Member>,
+    sizes: Sizes,
     /// The jobs of clients that are not being removed.
     names: OrdMap<Arc<str>, JobId>,
     /// The same for the jobs of steps.
@@ -82,7 +85,7 @@ impl Tasks {
     ) -> Result<Answer, Refused> {
         let id = match (self.jobs.find(job), action) {
             (Err(Refused::NotFound), JobAction::Open(new)) if job.id.is_none() => {
-                self.jobs.create(&job.name, new, allowance, step)?
+                self.jobs.create(&job.name, new, self.version, allowance, step)?
             }
             (found, _) => found?,
         };
@@ -256,6 +259,7 @@ impl Jobs {
         if let Some((time, _)) = status.next_chore(&self.records[&id]) {
             self.due.remove(&(time, id));
         }
+        self.count_job(id, &status, |sum, bytes| *sum -= bytes);
         self.room.remove(&id);
         if let Some(leftover) = self.leftover(id, &status) {
             self.leftovers.remove(&leftover);
@@ -272,6 +276,7 @@ impl Jobs {
             self.room.insert(id, room);
         }
         self.leftovers.extend(self.leftover(id, &status));
+        self.count_job(id, &status, |sum, bytes| *sum += bytes);
         self.statuses.insert(&id, status);
         self.changed.insert(id);
     }

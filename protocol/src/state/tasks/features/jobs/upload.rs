@@ -10,13 +10,16 @@ use std::sync::Arc;
 
 use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
 use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
+use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::sorting::CollectTree as _;
 use crate::state::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut};
+use crate::state::prefix_quotas::{Ceiling, Ceilings};
 use crate::state::tasks::Tasks;
 use crate::state::tokens::Tokens;
 use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
 use crate::types::JobId;
+use crate::version::Version;
 
 /// The facts outside of the tasks that decide what a job may add.
 #[derive(Clone, Copy)]
@@ -29,9 +32,22 @@ pub(in crate::state) struct Allowance<'a> {
     pub(in crate::state) pauses: &'a Pauses,
     /// The tokens, if the request can set a hook that reads tasks.
     pub(in crate::state) tokens: Option<&'a Tokens>,
+    pub(in crate::state) ceilings: Ceilings<'a>,
+    /// The ceiling of the job's name.
+    pub(in crate::state) of_job: Option<Ceiling<'a>>,
 }
 
-impl Allowance<'_> {
+impl<'a> Allowance<'a> {
+    /// Returns an allowance without tokens and ceilings.
+    pub(in crate::state) fn new(quota: Quota, taken: u64, share: Share, pauses: &'a Pauses) -> Self {
+        Self { quota, taken, share, pauses, tokens: None, ceilings: Ceilings::NONE, of_job: None }
+    }
+
+    /// Returns the bytes that the cluster has left for tasks.
+    fn free(self) -> u64 {
+        self.share.left().min(self.quota.left(self.taken))
+    }
+
     /// Returns the prefix of the narrowest team that could have set the hook among these changes of a job.
     pub(super) fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
         let hook = changes.iter().rev().find_map(JobSetting::hook)?;
@@ -45,6 +61,7 @@ impl Jobs {
         &mut self,
         name: &str,
         new: &NewJob,
+        version: Version,
         allowance: Allowance<'_>,
         step: &mut Step<'_>,
     ) -> Result<JobId, Refused> {
@@ -59,8 +76,12 @@ impl Jobs {
             hook_prefix: allowance.hook_prefix(name, &new.settings),
             ..Job::new(name.to_owned(), step.time)
         };
-        let reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
+        let mut reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
         self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
+        if version >= Version::V9 && !is_on(Bug::ReservesAllRoom) {
+            // An upload may never come, so as much room stays free as all reserves take.
+            reserve = reserve.min(allowance.free().saturating_sub(job.bytes() + self.sizes.reserved) / 2);
+        }
         let id = JobId(step.grant().0);
         self.insert(id, Arc::new(job), Status { reserve, ..Status::default() });
         Ok(id)
@@ -88,17 +109,15 @@ impl Jobs {
     }
 
     /// Refuses to add so many bytes if they do not fit, and names the quota with which they would.
-    pub(super) fn check_room(
-        &self,
-        bytes: u64,
-        Allowance { quota, taken, share, .. }: Allowance<'_>,
-    ) -> Result<(), Refused> {
-        if share.has_room(bytes) && bytes <= quota.left(taken) {
+    pub(super) fn check_room(&self, bytes: u64, allowance: Allowance<'_>) -> Result<(), Refused> {
+        let of_prefix = allowance.of_job.map_or(Ok(()), |ceiling| ceiling.check(bytes));
+        if of_prefix.is_ok() && bytes <= allowance.free() {
             return Ok(());
         }
         let is_removing = self.names.len() + self.owned.len() < self.records.len();
         require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
-        let needed = share.with(bytes).quota_for_tasks().max(taken.saturating_add(bytes));
+        of_prefix?;
+        let needed = allowance.share.with(bytes).quota_for_tasks().max(allowance.taken.saturating_add(bytes));
         let quota = needed.checked_next_multiple_of(1 << 20).unwrap_or(u64::MAX);
         Err(Refusal { quota, ..Refusal::new(RefusalCode::JOB_QUOTA) }.into())
     }
@@ -128,6 +147,10 @@ impl Tasks {
         self.check_drains(&members, allowance.pauses)?;
         let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
         self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
+        // A task counts by its kind, which may have another prefix than the job.
+        let growth = fresh.iter().map(|task| (task.definition.spec.kind.as_str(), job.charge(1, task.weight())));
+        let is_foreign = |kind: &str| allowance.of_job.is_none_or(|ceiling| !ceiling.covers(kind));
+        allowance.ceilings.check(&*self, growth.filter(|&(kind, _)| is_foreign(kind)))?;
 
         let before = self.bytes();
         self.jobs.redefine(id, job);

@@ -99,7 +99,7 @@ impl State {
 
     pub(super) fn allowance_for_steps<'a>(&self, quota: Quota, pauses: &'a Pauses) -> Allowance<'a> {
         let taken = self.tasks.bytes();
-        Allowance { quota, taken, share: Shares::of(quota, self.version, taken, 0).tasks, pauses, tokens: None }
+        Allowance::new(quota, taken, Shares::of(quota, self.version, taken, 0).tasks, pauses)
     }
 
     /// Returns true if an operator has drained the worker that runs a task.
