@@ -42,8 +42,7 @@ impl Ended {
         });
         let text = &task.line.text;
         // A job gives the summary of an input instead of the input.
-        let is_input =
-            task.line.payload == *text || view.summary.as_ref().is_some_and(|it| it.as_bytes() == text.as_slice());
+        let is_input = task.line.payload == *text || (view.line_text.is_some() && view.line_text == view.summary);
         let may_need_json = view.state == TaskState::Failed
             && view.kind != exec::KIND
             && is_input

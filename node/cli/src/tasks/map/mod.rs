@@ -158,9 +158,6 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             on_failure: settings.on_failure.take().map(|hook| *hook),
             ..NewJobSettings::default()
         };
-        if args.detach && frame.timeout.is_some() {
-            frame.output.warning("--timeout limits only the upload; to limit each line, use --attempt-timeout");
-        }
         let printer = (!args.detach).then(|| Printer::new(&args.results, frame, None)).transpose()?;
         return job::map(name, input, settings, job_settings, printer, frame).await;
     }
