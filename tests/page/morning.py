@@ -107,7 +107,7 @@ def what_failed(browser: Browser) -> None:
 
 def what_it_printed(browser: Browser, task: str) -> None:
     browser.click(task)
-    browser.expect("From the history")
+    browser.expect("From the history", "The attempt printed")
     is_coloured = "getComputedStyle(span).color !== getComputedStyle(document.body).color"
     spans = "[...document.querySelectorAll('pre span')]"
     browser.wait(f"{spans}.some((span) => span.textContent === 'disk full' && {is_coloured})")

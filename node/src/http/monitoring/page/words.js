@@ -19,8 +19,12 @@ const COMMAND_MAX = 60;
 const ERROR_MAX = 120;
 
 /** Returns a command for a list. @param {string} text @param {number} from the number of characters to leave out */
-export const commandLine = (text, from = 0) =>
-  text && h("code", { title: text }, from > 0 && "… ", shortened(text.slice(from), COMMAND_MAX));
+export function commandLine(text, from = 0) {
+  const [rest, half] = [text.slice(from), COMMAND_MAX / 2];
+  // Similar commands often differ only in their last words.
+  const short = rest.length > COMMAND_MAX ? `${rest.slice(0, half)}…${rest.slice(-half)}` : rest;
+  return text && h("code", { title: text }, from > 0 && "… ", short);
+}
 
 /** Returns a command as a line below a name. @param {string | undefined} text */
 export const command = (text) => text && h("small", {}, commandLine(text));

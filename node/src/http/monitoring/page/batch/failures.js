@@ -34,13 +34,13 @@ export async function failedTasks() {
   ];
 }
 
-/** Returns the jobs that have failed, the last one first. Those of steps are left to their tasks. @param {any} status */
+/** Returns the jobs that have failed, the last one first. @param {any} status */
 export async function failedJobs(status) {
   const found = hasJobs(status) &&
     await allJobs.latest(() => optional(read(`/v1/jobs?limit=${READ_MAX}`)).catch((error) => error));
   if (!found) return null;
   if (found instanceof Error) return warning(`The jobs could not be read: ${found.message}`);
-  const failed = found.jobs.filter(({ state, owner }) => state === "failed" && !owner)
+  const failed = found.jobs.filter(({ state }) => state === "failed")
     .sort((one, other) => Date.parse(other.ended_at ?? "") - Date.parse(one.ended_at ?? ""));
   const cut = found.next && remark(`Only the first ${number(READ_MAX)} jobs were checked for failures.`);
   if (!failed.length) return cut;
