@@ -57,6 +57,7 @@ fn a_failed_run_outlives_its_record_a_failing_disk_and_a_crash() {
     assert_eq!(all.tasks[0].input.as_deref(), Some("sh -c true"));
     assert_eq!(ids(&found("--schedule nightly --kind exec --state failed --since 1h")), [&run]);
     assert_eq!(ids(&found(&format!("--before {}", found("--limit 1").next.expect("there is more")))), [&run]);
+    assert_eq!(ids(&found("--command seq")), [&run]);
     assert!(found("--until 1h").tasks.is_empty());
     assert_eq!(ask_at(&cluster, voter, "task history --state running").status.code(), Some(2));
 

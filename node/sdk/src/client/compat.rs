@@ -164,11 +164,9 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use actors::KeptSession;
-    use protocol::state::{
-        Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State, TaskPart, TaskState, TaskView,
-    };
+    use protocol::state::{Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State, TaskPart};
     use protocol::version::Build;
-    use protocol::{ClusterTime, Incarnation, NodeId, Profile, SessionId, TaskId};
+    use protocol::{Incarnation, NodeId, Profile, SessionId, TaskId};
 
     use super::*;
     use crate::client::Backend;
@@ -242,22 +240,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_asks_about_waiting_tasks_only_if_some_are_held() {
-        let (remote, client) = connect();
-        remote.run(Version::NEWEST);
-        let tasks = [TaskView {
-            id: TaskId(1),
-            kind: "mail".into(),
-            state: TaskState::Pending { not_before: ClusterTime(0) },
-            attempts: 0,
-            once_key: None,
-            submitted: ClusterTime(0),
-            history: Vec::new(),
-        }];
-        crate::tasks::details::notable(&client, &tasks, false).await.unwrap();
-        assert!(remote.take_asked().is_empty());
-        crate::tasks::details::notable(&client, &tasks, true).await.unwrap();
-        assert_eq!(remote.take_asked().pop(), Some(Query::Details(vec![TaskId(1)], TaskPart::Notable)));
+    async fn a_list_asks_for_the_part_that_the_cluster_knows() {
+        let ((remote, client), tasks) = (connect(), [TaskId(1), TaskId(2)]);
+        for (version, part) in [(Version::V8, TaskPart::Brief), (Version::V9, TaskPart::Row)] {
+            remote.run(version);
+            crate::tasks::details::rows(&client, &tasks).await.unwrap();
+            assert_eq!(remote.take_asked().pop(), Some(Query::Details(tasks.to_vec(), part)));
+        }
     }
 
     #[tokio::test]

@@ -22,6 +22,11 @@ pub(crate) async fn have_warnings(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V8).await
 }
 
+/// Returns the part that has most of the facts for a list.
+pub(crate) async fn part_of_rows(client: &Client) -> Result<TaskPart, Error> {
+    Ok(if client.speaks(Version::V9).await? { TaskPart::Row } else { TaskPart::Brief })
+}
+
 /// Puts the answer to [`Query::Details`] together. Its parts are read at different revisions.
 pub(crate) async fn tasks(
     client: &Client,

@@ -172,7 +172,7 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
         let mut page = search::find(client, filter.clone(), range, left, timeout).await?;
         page.tasks.retain(|task| is_early(task.id));
-        found.tasks.extend(unreplayed(client, page.tasks).await?.into_iter().map(|(task, _)| task));
+        found.tasks.extend(unreplayed(client, page.tasks).await?);
         found.next = page.next.filter(|next| is_early(*next));
         if found.next.is_none() || found.tasks.len() >= limit as usize || begin.elapsed() >= timeout {
             return Ok(found);
@@ -180,15 +180,11 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
     }
 }
 
-/// Returns those of these tasks that were not replayed, with their descriptions. Children of steps are left out.
-pub async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<(TaskView, TaskDetails)>, Error> {
+/// Returns those of these tasks that were not replayed. Children of steps are left out.
+async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
     let known = client.describe(&ids).await?;
-    Ok(tasks
-        .into_iter()
-        .zip(known)
-        .filter_map(|(task, known)| known.filter(is_listed).map(|known| (task, known)))
-        .collect())
+    Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| known.filter(is_listed).map(|_| task)).collect())
 }
 
 /// Returns true if a dead task was not replayed, and is not the child of a step.

@@ -49,23 +49,12 @@ pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Optio
     Ok((details.view.take().ok_or(Error::NotFound)?, Some(details)))
 }
 
-/// Returns the brief details of at least those listed tasks that are held, sleep, pause, are closing, or have a
-/// progress or a warning. Tasks that wait for their first attempt cost no request, unless the cluster `has_held` ones.
-pub async fn notable(
-    client: &Client,
-    tasks: &[TaskView],
-    has_held: bool,
-) -> Result<BTreeMap<TaskId, TaskDetails>, Error> {
-    let asked = tasks.iter().filter(|task| match task.state.stage() {
-        TaskStage::Pending => has_held || task.attempts > 0,
-        TaskStage::Assigned | TaskStage::Done => true,
-        _ => task.attempts > 0,
-    });
-    let ids = Vec::from_iter(asked.map(|task| task.id));
-    if ids.is_empty() || !compat::details::exist(client).await? {
-        return Ok(BTreeMap::new());
+/// Returns the details that a list shows of these tasks, in the same order.
+pub async fn rows(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
+    if tasks.is_empty() || !compat::details::exist(client).await? {
+        return Ok(vec![None; tasks.len()]);
     }
-    Ok(all(client, &ids, TaskPart::Notable).await?.into_iter().flatten().map(|it| (it.task, it)).collect())
+    all(client, tasks, compat::details::part_of_rows(client).await?).await
 }
 
 /// Returns the kinds of the tasks that have a record. They never change, so this seldom needs a round trip to the master.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use protocol::TaskId;
 use protocol::state::Query;
 use protocol::task_history::{GapCause, HistoryPage, HistorySearch};
+use protocol::text::plain;
 
 use super::search::PAGE;
 use crate::client::{Client, ClientInternals as _};
@@ -46,6 +47,10 @@ pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration)
         if found.next.is_none() || begin.elapsed() >= timeout {
             break;
         }
+    }
+    // The files of release 0.8.0 have texts with escape sequences.
+    for text in found.tasks.iter_mut().flat_map(|task| [&mut task.message, &mut task.error]) {
+        *text = plain(text).into_owned();
     }
     Ok(found)
 }

@@ -20,5 +20,6 @@ pub mod schedules;
 pub mod search;
 pub(crate) mod submission;
 pub mod submit;
+pub mod summary;
 mod undo;
 pub mod work;

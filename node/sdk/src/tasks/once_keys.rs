@@ -1,10 +1,10 @@
-//! Detects a once key that belongs to another kind of task.
+//! Detects a once key that belongs to another kind of task, or to one that has ended without a result.
 //!
 //! All kinds share their once keys, and a program may rely on that to start only one of several tasks. So such a
 //! submission succeeds and is not fresh. Only the request for its result fails.
 
 use protocol::TaskId;
-use protocol::state::TaskSpec;
+use protocol::state::{TaskDetails, TaskSpec, TaskStage};
 
 /// The once key and the kind of a submission.
 #[derive(Clone, Debug)]
@@ -29,4 +29,24 @@ impl KeyUse {
         (kind != found)
             .then(|| format!("the once key `{key}` belongs to {task} of the kind `{found}`, so `{kind}` does not run"))
     }
+}
+
+/// Returns a message if a once key has led to a task that has ended without a result. A drawn key gets none, because it
+/// only repeats the request that has submitted the task.
+#[must_use]
+pub fn note_if_unsuccessful(earlier: &TaskDetails) -> Option<String> {
+    earlier.definition.chosen_key()?;
+    let end = match earlier.stage {
+        TaskStage::Failed => "has failed",
+        TaskStage::Lost => "was lost",
+        TaskStage::Cancelled => "was cancelled",
+        _ => return None,
+    };
+    let id = earlier.task;
+    let next = match earlier.replay {
+        Some(replay) => format!("it was replayed as {replay}"),
+        None if earlier.stage.is_dead() => format!("`tenure task replay {id}` runs it again"),
+        None => format!("use another key, or free this one with `tenure task erase {id}`"),
+    };
+    Some(format!("nothing was submitted: {id} has this once key, and {end}; {next}"))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::state::bounds::MAX_KIND;
-use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskStage, TaskView};
+use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
 use protocol::{ClusterTime, TaskId};
 
 use crate::client::{Client, ClientInternals as _, unexpected};
@@ -120,6 +120,18 @@ pub async fn find(
         return Ok(Found::default());
     }
     let query = |range, limit| Query::FindTasks { filter: filter.clone(), range, limit };
+    collect_pages(client, query, range, limit, timeout).await
+}
+
+/// Does the same with conditions for the origins of the tasks.
+pub async fn find_by_origin(
+    client: &Client,
+    search: &TaskSearch,
+    range: TaskRange,
+    limit: u32,
+    timeout: Duration,
+) -> Result<Found, Error> {
+    let query = |range, limit| Query::SearchTasks { search: Box::new(search.clone()), range, limit };
     collect_pages(client, query, range, limit, timeout).await
 }
 
@@ -266,7 +278,7 @@ pub(super) fn has_prefix(client: &Client) -> bool {
 }
 
 /// Returns the rest of a range after this task was checked.
-pub(crate) fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
+pub fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
     match range {
         TaskRange::After(_) => TaskRange::After(last),
         TaskRange::Before(_) => TaskRange::Before(Some(last)),

@@ -1,34 +1,35 @@
 //! The routes under `/v1/tasks`.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod list;
+
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::tasks::definition::too_large;
-use api::tasks::task::{self, TaskQuery, TasksQuery};
+use api::tasks::task::{self, TaskQuery};
 use api::types::{
     CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask, RecordedTasks,
-    Schema, Task, TaskState, Tasks, encoded,
+    Schema, Task, TaskState, encoded,
 };
 use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
-use futures_util::future::try_join;
 use protocol::TaskId;
 use protocol::access::HIDDEN;
-use protocol::state::{Operation, Submitted, TaskDefinition, TaskFilter, TaskRange, TaskStage, TaskView};
+use protocol::state::{Operation, Submitted, TaskDefinition, TaskView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
 use sdk::tasks::explanation::Facts;
-use sdk::tasks::once_keys::KeyUse;
-use sdk::tasks::search::{Found, Purge, Purged, Removed};
-use sdk::tasks::{attached, dead_tasks, details, explanation, held_tasks, search};
+use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
+use sdk::tasks::search::{Purge, Purged, Removed};
+use sdk::tasks::{attached, details, explanation, search};
 use serde::de::DeserializeOwned;
 
 use super::task_answer;
 use super::task_dates::add_dates;
-use super::task_details::{add_brief, add_details, add_warnings};
+use super::task_details::{add_details, add_warnings};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
@@ -38,7 +39,7 @@ use crate::http::server::{body, stale};
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(task::SUBMIT, submit);
     routes.add(task::SUBMIT_BATCH, submit_batch);
-    routes.add(task::LIST, list);
+    routes.add(task::LIST, list::list);
     routes.add(task::GET, show);
     routes.add(task::EXPLAIN, explain);
     routes.add(task::CANCEL, cancel);
@@ -51,14 +52,14 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     let definition = state.definition(&task).await?;
     let (once_key, payload) = (task.once_key, definition.spec.payload.clone());
     let mut found = state.submit(&headers, vec![definition]).await?;
-    let (first, RecordedTask { id, fresh, kind, note }) = found
+    let (first, RecordedTask { id, fresh, kind, state: earlier, note }) = found
         .pop()
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
     let is_other = state.payloads.differ(first, &payload);
     let ignored = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
-    let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, note: note.or(ignored) };
+    let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
     Ok(Reply::new(recorded).status(status).headers(location))
 }
 
@@ -73,78 +74,6 @@ async fn submit_batch(
     let tasks: Vec<_> = state.submit(&headers, definitions).await?.into_iter().map(|(_, answer)| answer).collect();
     let status = if tasks.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
     Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
-}
-
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -> Answer<Reply<Tasks>> {
-    check_key_is_alone(&query)?;
-    if let Some(ids) = query.ended.as_deref() {
-        let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
-        return super::ended::show(&state, &headers, ids, wait).await.map(Reply::other);
-    }
-    let (after, before) = (query.after, query.before);
-    let is_newest_first = query.newest || before.is_some();
-    if after.is_some() && is_newest_first {
-        return Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`"));
-    }
-    let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
-    let states = parse::list(query.state.as_deref().unwrap_or_default()).map(TaskState::from);
-    // A set, because a state may be named twice.
-    let mut stages: BTreeSet<TaskStage> = states.map(|state| stage(&state)).collect::<Result<_, _>>()?;
-    let is_dead = query.dead;
-    if is_dead && stages.is_empty() {
-        stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect();
-    } else if is_dead && !stages.iter().all(|stage| stage.is_dead()) {
-        return Err(Diagnostic::new(Code::Usage, "`dead` can only be combined with the states `failed` and `lost`"));
-    }
-    let kind = query.kind.filter(|kind| !kind.is_empty());
-    let client = state.client(&headers);
-    let since = state.answer(search::begin_of(&client, query.since)).await?;
-    let filter = TaskFilter { stages: stages.into_iter().collect(), kind, since };
-    let range = if is_newest_first { TaskRange::Before(before) } else { TaskRange::After(after.unwrap_or_default()) };
-    let found = async {
-        if let Some(key) = &query.once_key {
-            search::find_by_key(&client, key).await
-        } else if query.held {
-            held_tasks::find(&client, filter, range, limit, SEARCH_MAX).await
-        } else if is_dead {
-            search::find(&client, filter, range, limit, SEARCH_MAX).await
-        } else {
-            sdk::compat::search::find(&client, filter, range, limit, SEARCH_MAX).await
-        }
-    };
-    // Both reads are in flight together, so a list of waiting tasks takes one round trip.
-    let reader = state.report_reader(&headers);
-    let both = Box::pin(try_join(found, held_tasks::count(&reader)));
-    let (Found { mut tasks, mut tenants, next }, held) = state.answer(both).await?;
-    let mut keys = BTreeMap::new();
-    if is_dead {
-        let listed = state.answer(dead_tasks::unreplayed(&client, tasks)).await?;
-        keys.extend(
-            listed.iter().filter_map(|(task, known)| Some((task.id, known.definition.chosen_key()?.to_owned()))),
-        );
-        tasks = listed.into_iter().map(|(task, _)| task).collect();
-    }
-    let notable = state.answer(details::notable(&reader, &tasks, query.held || held > 0)).await?;
-    let calendar = state.calendar().await;
-    let answer = |view: &TaskView| {
-        let mut task = Task { tenant: tenants.remove(&view.id), ..task_answer::task(view, &*state.node) };
-        task.key = keys.remove(&view.id);
-        if let Some(details) = notable.get(&view.id) {
-            add_brief(&mut task, details, &calendar);
-        }
-        add_dates(&mut task, &calendar);
-        task
-    };
-    let tasks = tasks.iter().map(answer).collect();
-    Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
-}
-
-fn check_key_is_alone(query: &TasksQuery) -> Result<(), Diagnostic> {
-    let alone = TasksQuery { once_key: query.once_key.clone(), limit: query.limit, ..TasksQuery::default() };
-    if query.once_key.is_some() && *query != alone {
-        return Err(Diagnostic::new(Code::Usage, "`once_key` cannot be combined with other conditions"));
-    }
-    Ok(())
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> Answer<Task> {
@@ -242,19 +171,24 @@ impl HttpState {
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 
-    /// Records tasks, and returns each with its answer. That tells if its once key belongs to another kind.
+    /// Records tasks, and returns each with its answer. That tells about an earlier task with its once key.
     async fn submit(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Answer<Vec<(Submitted, RecordedTask)>> {
         let keys: Vec<_> = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
         let submitted = self.record(headers, tasks).await?;
         let earlier: Vec<_> = submitted.iter().filter(|one| !one.fresh).map(|one| one.task).collect();
         // The tasks are recorded, so the request must not fail for this read.
-        let kinds =
-            details::kinds(&self.report_reader(headers).timeout(SEARCH_MAX), &earlier).await.unwrap_or_default();
+        let found = self.report_reader(headers).timeout(SEARCH_MAX).describe(&earlier).await.unwrap_or_default();
+        let found: BTreeMap<_, _> = found.iter().flatten().map(|it| (it.task, it)).collect();
         let answer = |(one, key): (Submitted, Option<KeyUse>)| {
-            let kind = kinds.get(&one.task).filter(|_| !one.fresh);
-            let kind = kind.map(|kind| if admission::covers(kind) { kind.as_str() } else { HIDDEN });
-            let note = key.zip(kind).and_then(|(key, kind)| key.conflict(one.task, kind));
-            (one, RecordedTask { id: one.task.to_string(), fresh: one.fresh, kind: kind.map(str::to_owned), note })
+            let mut answer = RecordedTask { id: one.task.to_string(), fresh: one.fresh, ..RecordedTask::default() };
+            if let Some(&earlier) = found.get(&one.task).filter(|_| !one.fresh) {
+                let own = Some(earlier).filter(|it| admission::covers(&it.definition.spec.kind));
+                let kind = own.map_or(HIDDEN, |it| it.definition.spec.kind.as_str());
+                let conflict = key.and_then(|key| key.conflict(one.task, kind));
+                answer.note = conflict.or_else(|| own.and_then(note_if_unsuccessful));
+                (answer.kind, answer.state) = (Some(kind.to_owned()), own.map(|it| TaskState::from(it.stage)));
+            }
+            (one, answer)
         };
         Ok(submitted.into_iter().zip(keys).map(answer).collect())
     }
@@ -332,21 +266,9 @@ pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>) -> Result<T, Diagnostic
     })
 }
 
-fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
-    Ok(match state {
-        TaskState::Pending => TaskStage::Pending,
-        TaskState::Assigned => TaskStage::Assigned,
-        TaskState::Done => TaskStage::Done,
-        TaskState::Failed => TaskStage::Failed,
-        TaskState::Cancelled => TaskStage::Cancelled,
-        TaskState::Lost => TaskStage::Lost,
-        TaskState::Other(word) if word == "waiting" => TaskStage::Pending,
-        TaskState::Other(word) if word == "running" => TaskStage::Assigned,
-        TaskState::Other(unknown) => {
-            return Err(Diagnostic::new(Code::Usage, format!("unknown state `{}`", unknown.escape_debug()))
-                .hint("the states are waiting (or pending), running (or assigned), done, failed, cancelled, lost"));
-        }
-    })
+/// Returns the time limit of a search. The answer must be there before the client gives up.
+pub(super) fn search_time(client: &Client) -> Duration {
+    SEARCH_MAX.min(client.call_timeout() / 4)
 }
 
 pub(crate) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {

@@ -4,7 +4,7 @@ use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskS
 use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
 use sdk::client::Client;
 use sdk::error::Error;
-use sdk::tasks::{details, held_tasks};
+use sdk::tasks::{details, held_tasks, summary};
 
 use super::hooks;
 use super::task::task_id;
@@ -21,6 +21,13 @@ pub(super) async fn add_warnings(client: &Client, tasks: &mut [Task]) -> Result<
 
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
+    let options = &details.definition.options;
+    task.summary = summary::of(details);
+    task.key = details.definition.chosen_key().map(str::to_owned);
+    task.schedule.clone_from(&options.schedule);
+    task.parent = options.parent.map(|parent| parent.task.to_string());
+    let job = options.job.as_ref().filter(|_| !options.is_child);
+    (task.job, task.number) = job.map(|job| (job.name.clone(), job.number)).unzip();
     task.warning = details.warning.clone().filter(|_| task.is_final);
     let progress = details.progress.as_ref().filter(|_| !task.is_final);
     task.progress = progress.map(|(_, progress)| TaskProgress::new(progress.fraction(), progress.text()));
@@ -28,10 +35,10 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
         (task.is_held, task.message) = (true, Some(held.into()));
     }
     task.step_count = (details.steps > 0).then_some(details.steps);
-    task.restarts = Some(details.definition.options.restarts).filter(|&restarts| restarts > 0);
+    task.restarts = Some(options.restarts).filter(|&restarts| restarts > 0);
     task.queued_signals = (details.queued_signals > 0).then_some(details.queued_signals);
     task.is_closing = details.is_closing && task.is_final;
-    task.is_child = details.definition.options.is_child;
+    (task.is_child, task.has_children) = (options.is_child, details.has_children);
     if task.state == TaskState::Pending {
         task.waits_for = details.awaited_step.as_deref().map(|record| Box::new(Step::new(record, calendar)));
         task.also_waits_for.clone_from(&details.also_awaited);
@@ -49,15 +56,12 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.on_failure = hook.map(|hook| Box::new(hooks::shown(&hook)));
     task.hook_for = details.definition.options.hook_for.as_ref().and_then(|notice| Some(notice.task?.to_string()));
     task.attached_to = details.definition.options.attached_to.map(|session| session.to_string());
-    task.parent = details.definition.options.parent.map(|parent| parent.task.to_string());
     task.is_detached = details.definition.options.is_detached;
-    task.key = details.definition.chosen_key().map(str::to_owned);
     task.unmet = details.unmet.iter().flat_map(|unmet| &unmet.after).map(ToString::to_string).collect();
     task.dead_followers = details.dead_followers.iter().map(ToString::to_string).collect();
     task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant = details.definition.options.tenant;
-    task.schedule = details.definition.options.schedule;
     (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());

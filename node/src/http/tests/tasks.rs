@@ -197,8 +197,8 @@ async fn a_once_key_of_another_kind_gets_a_note() {
     let batch = fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
     let note = "the once key `k` belongs to t1 of the kind `charge`, so `ship` does not run";
     assert_eq!(batch["tasks"][0], json!({ "id": "t1", "fresh": true }));
-    assert_eq!(batch["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge" }));
-    assert_eq!(batch["tasks"][2], json!({ "id": "t1", "fresh": false, "kind": "charge", "note": note }));
+    assert_eq!(batch["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge", "state": "pending" }));
+    assert_eq!((&batch["tasks"][2]["kind"], &batch["tasks"][2]["note"]), (&json!("charge"), &json!(note)));
     assert_eq!(fixture.post("/v1/tasks", task("ship")).await.unwrap()["note"], note);
 }
 
@@ -208,6 +208,22 @@ async fn a_once_key_does_not_tell_the_kind_of_another_team() {
     unlimited(&teams.fixture).submit_raw("bravo.job", "").key("alpha.shared").await.unwrap();
     let answer = teams.ask(r#"POST /v1/tasks {"kind": "alpha.job", "once_key": "alpha.shared"}"#).await;
     assert!(answer["kind"] == "(hidden)" && !answer.to_string().contains("bravo"), "{answer}");
+    assert_eq!(answer["state"], Value::Null);
+}
+
+#[tokio::test]
+async fn the_once_key_of_a_cancelled_task_gets_a_note_unless_it_was_drawn() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    for (id, key, has_note) in [("t1", "order".to_owned(), true), ("t2", format!("tenure.echo#auto-{:032}", 7), false)]
+    {
+        let task = json!({ "kind": "tenure.echo", "once_key": key });
+        fixture.post("/v1/tasks", task.clone()).await.unwrap();
+        fixture.post(&format!("/v1/tasks/{id}/cancel"), json!({})).await.unwrap();
+        let again = fixture.post("/v1/tasks", task).await.unwrap();
+        assert_eq!((&again["id"], &again["state"]), (&json!(id), &json!("cancelled")));
+        assert_eq!(again["note"].as_str().is_some_and(|note| note.contains("use another key")), has_note, "{again}");
+    }
 }
 
 #[tokio::test]

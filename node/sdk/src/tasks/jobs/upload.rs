@@ -13,6 +13,7 @@ use super::{Job, JobOptions};
 use crate::error::Error;
 use crate::handler::exec::Order;
 use crate::tasks::submit::{PART, Submit};
+use crate::tasks::summary::SUMMARY_MAX;
 
 impl Job {
     /// Sets a hash or a version of all that must not change between two uploads, at most 256 bytes. The kinds and
@@ -115,6 +116,3 @@ pub fn member_of(task: TaskDefinition) -> JobTask {
 pub fn weight_of(task: &NewTask) -> Result<u64, Diagnostic> {
     Ok(member_of(task.definition()?).weight())
 }
-
-/// The longest summary, in bytes. With the mark of a cut, it is within the 256 bytes that the cluster stores.
-const SUMMARY_MAX: usize = 250;

@@ -2,8 +2,6 @@
 
 mod erasure;
 
-use std::time::Duration;
-
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::history::{self, FoundWork, TaskHistory, TaskHistoryQuery, WorkQuery};
@@ -11,11 +9,10 @@ use api::types::TaskState;
 use axum::http::HeaderMap;
 use protocol::state::TaskStage;
 use protocol::task_history::HistorySearch;
-use sdk::client::{Client, ClientInternals as _};
 use sdk::tasks::history::find;
 use sdk::tasks::work;
 
-use super::task::{LIST_MAX, SEARCH_MAX};
+use super::task::{LIST_MAX, search_time};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
 
@@ -42,17 +39,13 @@ async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuer
     Ok(found)
 }
 
-/// Returns the time limit of a search. The answer must be there before the client gives up.
-fn search_time(client: &Client) -> Duration {
-    SEARCH_MAX.min(client.call_timeout() / 4)
-}
-
 /// Converts the parameters. An empty one is no condition.
 fn search_of(query: TaskHistoryQuery) -> Result<HistorySearch, String> {
     let given = |text: Option<String>| text.filter(|text| !text.is_empty());
     let mut search = HistorySearch::new(query.limit.unwrap_or(100).clamp(1, LIST_MAX));
     (search.task, search.key, search.before) = (query.task, given(query.key), query.before);
     (search.job, search.schedule, search.kind) = (given(query.job), given(query.schedule), given(query.kind));
+    (search.command, search.parent, search.roots) = (given(query.command), query.parent, query.roots);
     search.since = given(query.since).as_deref().map(parse::past).transpose()?;
     search.until = given(query.until).as_deref().map(parse::past).transpose()?;
     if search.until.is_some() && search.since > search.until {

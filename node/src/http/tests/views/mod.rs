@@ -3,6 +3,7 @@
 mod folders;
 pub(super) mod metric_labels;
 mod problems;
+mod task_lists;
 
 use super::*;
 use crate::http::monitoring::catalog::Metric;

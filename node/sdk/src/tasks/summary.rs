@@ -1,0 +1,132 @@
+//! The summary of a task: one line that tells it from the others of its kind.
+//!
+//! # Invariants
+//!
+//! * The summary of a command has only its words. The environment and stdin may hold secrets.
+
+use std::ffi::OsString;
+
+use api::escaping::is_control;
+use api::text::truncated;
+use api::types::Schedule;
+use protocol::access::EXEC;
+use protocol::state::TaskDetails;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::handler::word::Word;
+
+/// Returns the beginning of a task's command or input, if the details have it.
+#[must_use]
+pub fn of(task: &TaskDetails) -> Option<String> {
+    let start = task.input_start.as_deref()?;
+    let text = if task.definition.spec.kind == EXEC {
+        command_line(start)?
+    } else {
+        truncated(&String::from_utf8_lossy(start), SUMMARY_MAX)
+    };
+    Some(text.replace(is_control, " "))
+}
+
+/// Returns the command in the beginning of an order, followed by `...` if it is cut.
+fn command_line(order: &[u8]) -> Option<String> {
+    let mut json = CutJson(order);
+    json.enter_field("command")?;
+    json.skip(b'[')?;
+    let mut words = Vec::new();
+    while let Some(Word(word)) = json.take::<Word>() {
+        words.push(word);
+        if json.skip(b',').is_none() {
+            break;
+        }
+    }
+    if json.skip(b']').is_some() {
+        return Some(Schedule::command_line(words.iter()));
+    }
+    words.extend(json.open_string().map(OsString::from));
+    Some(Schedule::command_line(words.iter()) + "...")
+}
+
+/// The unread part of a JSON text that may end anywhere.
+struct CutJson<'a>(&'a [u8]);
+
+impl CutJson<'_> {
+    /// Reads an object up to the value of this field.
+    fn enter_field(&mut self, name: &str) -> Option<()> {
+        self.skip(b'{')?;
+        while self.take::<String>()? != name {
+            self.skip(b':')?;
+            self.take::<IgnoredAny>()?;
+            self.skip(b',')?;
+        }
+        self.skip(b':')
+    }
+
+    /// Reads this punctuation, if it comes next.
+    fn skip(&mut self, mark: u8) -> Option<()> {
+        self.0 = self.0.trim_ascii_start().strip_prefix(&[mark])?;
+        Some(())
+    }
+
+    /// Reads the next value, if it is complete.
+    fn take<T: DeserializeOwned>(&mut self) -> Option<T> {
+        let rest = self.0;
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<T>();
+        let value = values.next()?.ok()?;
+        self.0 = &rest[values.byte_offset()..];
+        Some(value)
+    }
+
+    /// Returns the whole characters of the string in which the text ends, if there are any.
+    fn open_string(&self) -> Option<String> {
+        let closed_at =
+            |end: usize| serde_json::from_slice::<String>(&[&self.0[..end], b"\"".as_slice()].concat()).ok();
+        (0..=self.0.len()).rev().take(CHARACTER_MAX).find_map(closed_at).filter(|text| !text.is_empty())
+    }
+}
+
+/// The longest summary, in bytes. With the mark of a cut, it is within the 256 bytes that the cluster stores.
+pub(super) const SUMMARY_MAX: usize = 250;
+
+/// The longest form of one character in JSON, in bytes: an escaped surrogate pair.
+const CHARACTER_MAX: usize = 12;
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom as _;
+
+    use super::*;
+    use crate::handler::exec::Order;
+
+    #[test]
+    fn a_cut_word_keeps_its_whole_characters() {
+        for (order, line) in [
+            (r#"{"command":["sh","-c","echo hi"],"env":{"A":"#, Some("sh -c 'echo hi'")),
+            (r#"{"command":["sh","-c","echo h\ud83e\udd8"#, Some("sh -c 'echo h'...")),
+            (r#"{"command":["sh",""#, Some("sh...")),
+            (r#"{"env":{"command":["a"]},"#, None),
+        ] {
+            assert_eq!(command_line(order.as_bytes()).as_deref(), line, "{order}");
+        }
+    }
+
+    #[test]
+    fn any_beginning_of_an_order_shows_a_beginning_of_its_command() {
+        let words = [r#""ls""#, r#" "a b" "#, r#""\"],""#, r#""ü\\""#, r#""\ud83e\udd80""#, r#"{"base64":"/w=="}"#];
+        let others = ["", r#""timeout_ms":7,"#, r#" "env": {"command": "secret"}, "#];
+        let mut random = StdRng::seed_from_u64(1);
+        let mut draw = |parts: &[&'static str]| *parts.choose(&mut random).unwrap();
+        for _ in 0..100 {
+            let command = [draw(&words), draw(&words), draw(&words)].join(",");
+            let text = format!(r#"{{{}"command": [{command}],"stdin":"secret"}}"#, draw(&others));
+            let order: Order = serde_json::from_str(&text).unwrap();
+            let whole = Schedule::command_line(order.command.iter().map(|word| &word.0));
+            assert_eq!(command_line(text.as_bytes()).as_ref(), Some(&whole));
+            for line in (0..text.len()).filter_map(|end| command_line(&text.as_bytes()[..end])) {
+                let is_start = |start: &str| whole.replace('\'', "").starts_with(&start.replace('\'', ""));
+                assert!(line == whole || line.strip_suffix("...").is_some_and(is_start), "{line} of {text}");
+            }
+        }
+    }
+}

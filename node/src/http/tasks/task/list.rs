@@ -1,0 +1,200 @@
+//! `GET /v1/tasks`: a page of the tasks that meet conditions.
+//!
+//! The cluster finds the tasks, and one further read brings the details of all of them. The node applies the conditions
+//! that need these details: `dead` and `command`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::tasks::task::TasksQuery;
+use api::types::{Schema, Task, TaskState, Tasks};
+use axum::http::HeaderMap;
+use protocol::TaskId;
+use protocol::access::{ClientRole, Forbidden};
+use protocol::state::{self, TaskDetails, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
+use protocol::text::plain;
+use sdk::client::Client;
+use sdk::error::Error;
+use sdk::tasks::search::{self, Found};
+use sdk::tasks::{dead_tasks, details, held_tasks, summary};
+
+use super::{LIST_MAX, SEARCH_MAX, WAIT_MAX, search_time};
+use crate::http::HttpState;
+use crate::http::access::admission;
+use crate::http::server::routes::{Answer, Reply};
+use crate::http::tasks::task_dates::add_dates;
+use crate::http::tasks::task_details::add_brief;
+use crate::http::tasks::{ended, task_answer};
+
+pub(super) async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -> Answer<Reply<Tasks>> {
+    check_key_is_alone(&query)?;
+    if let Some(ids) = query.ended.as_deref() {
+        let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
+        return ended::show(&state, &headers, ids, wait).await.map(Reply::other);
+    }
+    let (range, limit) = (range_of(&query)?, query.limit.unwrap_or(100).clamp(1, LIST_MAX));
+    let listing = Listing::new(&state, &headers, query).await?;
+    let (rows, next) = state.answer(Box::pin(listing.page(range, limit))).await?;
+    let calendar = state.calendar().await;
+    let answer = |Row { view, tenant, details }: Row| {
+        let mut task = Task { tenant, ..task_answer::task(&view, &*state.node) };
+        task.message = task.message.as_deref().map(|text| plain(text).into_owned());
+        if let Some(details) = &details {
+            add_brief(&mut task, details, &calendar);
+        }
+        add_dates(&mut task, &calendar);
+        task
+    };
+    let tasks = rows.into_iter().map(answer).collect();
+    Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
+}
+
+/// The conditions of a request, and the clients that read its tasks.
+struct Listing {
+    client: Client,
+    /// The client for the details of the tasks that `client` has found.
+    reader: Client,
+    search: TaskSearch,
+    once_key: Option<String>,
+    command: Option<String>,
+    is_dead: bool,
+}
+
+struct Row {
+    view: TaskView,
+    tenant: Option<String>,
+    /// `None` if the record has expired meanwhile.
+    details: Option<TaskDetails>,
+}
+
+/// Rows, and the last task that was checked if there may be more.
+type Page = (Vec<Row>, Option<TaskId>);
+
+impl Listing {
+    /// Converts the parameters. An empty one is no condition.
+    async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> Answer<Self> {
+        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
+        let since = state.answer(search::begin_of(&client, query.since)).await?;
+        let mut search = TaskSearch::new(TaskFilter { stages, kind: given(query.kind), since });
+        (search.job, search.schedule) = (given(query.job), given(query.schedule));
+        (search.parent, search.roots, search.held) = (query.parent, query.roots, query.held);
+        Ok(Self {
+            client,
+            reader,
+            search,
+            once_key: query.once_key,
+            command: given(query.command),
+            is_dead: query.dead,
+        })
+    }
+
+    async fn page(&self, range: TaskRange, limit: u32) -> Result<Page, Error> {
+        match &self.command {
+            Some(text) => self.page_with_command(text, range, limit as usize).await,
+            None => self.with_details(self.find(range, limit).await?).await,
+        }
+    }
+
+    /// Uses the oldest query that has all conditions, so that as many lists as possible work during an upgrade.
+    async fn find(&self, range: TaskRange, limit: u32) -> Result<Found, Error> {
+        let (client, filter) = (&self.client, self.search.filter.clone());
+        let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
+        if let Some(key) = &self.once_key {
+            search::find_by_key(client, key).await
+        } else if job.is_some() || schedule.is_some() || parent.is_some() || *roots {
+            search::find_by_origin(client, &self.search, range, limit, SEARCH_MAX).await
+        } else if *held {
+            held_tasks::find(client, filter, range, limit, SEARCH_MAX).await
+        } else if self.is_dead {
+            search::find(client, filter, range, limit, SEARCH_MAX).await
+        } else {
+            sdk::compat::search::find(client, filter, range, limit, SEARCH_MAX).await
+        }
+    }
+
+    /// Reads large pages until `limit` summaries contain the text, or the time of a search has passed.
+    async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<Page, Error> {
+        let (needed, found) = (ClientRole::Submitter, admission::own()?.role);
+        if found < needed {
+            return Err(Error::Denied(Forbidden::Role { needed, found }.to_string()));
+        }
+        let (begin, mut rows) = (Instant::now(), Vec::<Row>::new());
+        loop {
+            // A cluster without summaries refuses this query.
+            let found = search::find_by_origin(&self.client, &self.search, range, LIST_MAX, Duration::ZERO).await?;
+            let (mut page, next) = self.with_details(found).await?;
+            page.retain(|row| row.details.as_ref().and_then(summary::of).is_some_and(|line| line.contains(text)));
+            rows.append(&mut page);
+            if rows.len() > limit {
+                rows.truncate(limit);
+                let last = rows.last().map(|row| row.view.id);
+                return Ok((rows, last));
+            }
+            let goes_on = rows.len() < limit && begin.elapsed() < search_time(&self.client);
+            let Some(last) = next.filter(|_| goes_on) else { return Ok((rows, next)) };
+            range = search::beyond(range, last);
+        }
+    }
+
+    /// Adds the details that the client may see. A list of dead tasks loses those that need no replay.
+    async fn with_details(&self, Found { tasks, mut tenants, next }: Found) -> Result<Page, Error> {
+        let ids = Vec::from_iter(tasks.iter().map(|view| view.id));
+        let whole = details::rows(&self.reader, &ids).await?;
+        let visible: Vec<Option<TaskDetails>> = admission::visible(state::Answer::Details(whole))?.try_into()?;
+        let rows = tasks
+            .into_iter()
+            .zip(visible)
+            .filter(|(_, details)| !self.is_dead || details.as_ref().is_some_and(dead_tasks::is_listed))
+            .map(|(view, details)| Row { tenant: tenants.remove(&view.id), view, details });
+        Ok((rows.collect(), next))
+    }
+}
+
+fn check_key_is_alone(query: &TasksQuery) -> Result<(), Diagnostic> {
+    let alone = TasksQuery { once_key: query.once_key.clone(), limit: query.limit, ..TasksQuery::default() };
+    if query.once_key.is_some() && *query != alone {
+        return Err(Diagnostic::new(Code::Usage, "`once_key` cannot be combined with other conditions"));
+    }
+    Ok(())
+}
+
+fn range_of(query: &TasksQuery) -> Result<TaskRange, Diagnostic> {
+    match (query.after, query.newest || query.before.is_some()) {
+        (Some(_), true) => Err(Diagnostic::new(Code::Usage, "`after` cannot be combined with `before` or `newest`")),
+        (None, true) => Ok(TaskRange::Before(query.before)),
+        (after, false) => Ok(TaskRange::After(after.unwrap_or_default())),
+    }
+}
+
+fn stages_of(query: &TasksQuery) -> Result<Vec<TaskStage>, Diagnostic> {
+    let states = parse::list(query.state.as_deref().unwrap_or_default()).map(TaskState::from);
+    // A set, because a state may be named twice.
+    let stages: BTreeSet<TaskStage> = states.map(|state| stage(&state)).collect::<Result<_, _>>()?;
+    if query.dead && stages.is_empty() {
+        Ok(TaskStage::ALL.into_iter().filter(|stage| stage.is_dead()).collect())
+    } else if query.dead && !stages.iter().all(|stage| stage.is_dead()) {
+        Err(Diagnostic::new(Code::Usage, "`dead` can only be combined with the states `failed` and `lost`"))
+    } else {
+        Ok(stages.into_iter().collect())
+    }
+}
+
+fn stage(state: &TaskState) -> Result<TaskStage, Diagnostic> {
+    Ok(match state {
+        TaskState::Pending => TaskStage::Pending,
+        TaskState::Assigned => TaskStage::Assigned,
+        TaskState::Done => TaskStage::Done,
+        TaskState::Failed => TaskStage::Failed,
+        TaskState::Cancelled => TaskStage::Cancelled,
+        TaskState::Lost => TaskStage::Lost,
+        TaskState::Other(word) if word == "waiting" => TaskStage::Pending,
+        TaskState::Other(word) if word == "running" => TaskStage::Assigned,
+        TaskState::Other(unknown) => {
+            return Err(Diagnostic::new(Code::Usage, format!("unknown state `{}`", unknown.escape_debug()))
+                .hint("the states are waiting (or pending), running (or assigned), done, failed, cancelled, lost"));
+        }
+    })
+}
