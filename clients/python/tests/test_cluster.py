@@ -79,6 +79,14 @@ class OnceKeys(Cluster):
             self.assertRaisesRegex(tenure.Conflict, r"`order-7`.*double`.*`math\.add`", way)
         assert client.submit(double, 8, key="order-7").result(20) == 14
 
+    def test_the_key_of_a_cancelled_task_warns(self) -> None:
+        cluster, client = self.start()
+        earlier = {"id": "t1", "fresh": False, "kind": "mail", "state": "cancelled", "note": "use another key"}
+        cluster.fault = lambda method, path: (200, earlier)
+        with self.assertLogs("tenure", "WARNING") as logs:
+            assert client.submit("mail", key="order-7").id == "t1"
+        assert "use another key" in logs.output[0]
+
 
 class Executors(Cluster):
     def test_functions_run_in_workers_and_results_keep_their_order(self) -> None:

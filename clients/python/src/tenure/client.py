@@ -251,7 +251,8 @@ class Client:
 
         ``task`` is an id, and ``job``, ``schedule`` and ``kind`` are names. ``state`` is one or several of ``done``,
         ``failed``, ``cancelled`` and ``lost``. ``since`` and ``until`` bound the end by a date or a time before now.
-        ``key`` finds the tasks that were submitted with it, and their replays.
+        ``key`` finds the tasks that were submitted with it, and their replays. ``command`` is a part of the command or
+        input. ``parent`` is the id of a task whose children are wanted, and ``roots=True`` leaves all children out.
         """
         return search(self._http, wanted, limit)
 

@@ -20,6 +20,7 @@ class History(RealCluster):
         [run] = self.client.history(schedule="a/b", state=["failed", "lost"], since=timedelta(hours=1)).tasks
         assert (run.id, run.state, run.exit_code) == (task.id, "failed", 3)
         assert "no disk" in run.error and run.duration is not None
+        assert self.client.history(command="no disk", roots=True).tasks == (run,) and run.has_children is False
         assert not self.client.history(until=run.ended - timedelta(hours=1)).tasks
 
         async def main() -> tenure.History:

@@ -14,12 +14,15 @@ from .hooks import tell_submitted
 def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     """Submit a described task. Return the id, and a message if that task has another kind.
 
-    The message is also logged, because many callers never ask for a result.
+    The message is also logged, because many callers never ask for a result. So is the note about an earlier task
+    that has ended without one.
     """
     recorded = http.send("POST", "/v1/tasks", new, repeatable=True).json()
     id, own = recorded["id"], new["kind"]
     found = own if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
     if found in (own, None):
+        if recorded.get("state") in ("failed", "lost", "cancelled") and "note" in recorded:
+            logging.getLogger("tenure").warning("%s", printable(recorded["note"]))
         tell_submitted(new, id)
         return id, None
     why = printable(f"the once key `{new['once_key']}` belongs to {id} of the kind `{found}`, so `{own}` does not run")

@@ -22,6 +22,9 @@ class HistoryFilter(TypedDict, total=False):
     state: str | Iterable[str] | None
     since: datetime | timedelta | None
     until: datetime | timedelta | None
+    command: str | None
+    parent: str | None
+    roots: bool
 
 
 @dataclass(frozen=True)
@@ -52,6 +55,9 @@ class PastTask:
     error: str | None
     #: The ``key`` with which its work was submitted.
     key: str | None = None
+    #: The id of the task of whose step it is a child.
+    parent: str | None = None
+    has_children: bool = False
 
 
 @dataclass(frozen=True)
@@ -121,7 +127,7 @@ def _bound(when: datetime | timedelta | None) -> str | None:
 
 def _task(row: Mapping[str, Any]) -> PastTask:
     dates = {name: date_of(row.get(f"{name}_at")) for name in ("submitted", "started", "ended")}
-    return record(PastTask, row, **dates, duration=span_of(row.get("duration_ms")))
+    return record(PastTask, {"has_children": False, **row}, **dates, duration=span_of(row.get("duration_ms")))
 
 
 def _gap(row: Mapping[str, Any]) -> HistoryGap:
