@@ -132,9 +132,10 @@ fn the_binary_prints_text_only_through_its_output() {
         "keys/kv/mod.rs",
         "tasks/map/printer.rs",
         "tasks/outputs/mod.rs",
+        "tasks/run/printer.rs",
         "tasks/steps/script/",
         "tasks/task.rs",
-        "tasks/task_logs.rs",
+        "tasks/task_logs/mod.rs",
         "bin/main.rs",
         "data/backup.rs",
     ];

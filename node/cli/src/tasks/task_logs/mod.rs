@@ -1,0 +1,123 @@
+//! `tenure task logs`: the output of a task, also while it runs.
+//!
+//! # Invariants
+//!
+//! * The output is printed unchanged and once, even if the node that answers is lost meanwhile.
+//! * With `--follow`, the next attempt follows if one starts. Without it, the command prints one attempt and ends.
+
+mod reader;
+mod source;
+mod tail;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::tasks::task;
+use api::types::encoded;
+use serde_json::json;
+
+pub(super) use self::reader::{Log, Part, Reader};
+pub(crate) use self::source::Source;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Output;
+use crate::shell::signals::unread;
+use crate::tasks::task_name::TaskName;
+
+/// Flags of `task logs`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The id of the task, or its once key
+    #[arg(required_unless_present_any = ["job", "schedule"], conflicts_with_all = ["job", "number", "schedule"])]
+    task: Option<TaskName>,
+    /// Take a task of this job: the first failed one, or else the first unfinished one, or else the last one
+    #[arg(long, value_parser = parse::name, value_name = "NAME")]
+    job: Option<String>,
+    /// Number of the task in that job, counted from 1
+    #[arg(long, requires = "job", value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
+    number: Option<u64>,
+    /// Take the last run of this schedule
+    #[arg(long, value_parser = parse::name, value_name = "NAME", conflicts_with_all = ["job", "number"])]
+    schedule: Option<String>,
+    #[command(flatten)]
+    reading: Reading,
+}
+
+/// The part of a task's output to print.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Reading {
+    /// Print further output as it comes, until the task has ended; if it runs again, the next run follows
+    #[arg(short, long)]
+    follow: bool,
+    /// Number of the run, counted from 1 [default: the last one; with --follow and no run yet, the first one]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "NUMBER")]
+    attempt: Option<u32>,
+    /// Begin so many lines before the present end
+    #[arg(short = 'n', long, value_name = "LINES")]
+    tail: Option<usize>,
+}
+
+pub(crate) async fn run(Args { task, job, number, schedule, reading }: Args, frame: &Frame) -> Result<(), Diagnostic> {
+    let member = job.map(|job| Source::Job(job, number));
+    let source = task.map(Source::Task).or(member).or(schedule.map(Source::Schedule));
+    print_attempts(source.expect("clap asks for one of them"), reading, frame).await
+}
+
+/// Prints the output of a task. Ends early if the reader closes the pipe.
+pub(crate) async fn print(source: Source, reading: Reading, frame: &Frame) -> Result<Exit, Diagnostic> {
+    tokio::select! {
+        result = print_attempts(source, reading, frame) => result.map(|()| Exit::OK),
+        exit = unread() => Ok(exit),
+    }
+}
+
+async fn print_attempts(source: Source, reading: Reading, frame: &Frame) -> Result<(), Diagnostic> {
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let task = source.task(&cluster, output).await?;
+    let (last, is_following) = match cluster.fetch(task::GET.at(&task)).await {
+        // The node looks for the last attempt in the history.
+        Err(error) if error.code == Code::NotFound => (0, false),
+        known => (known?.attempts, reading.follow),
+    };
+    // The cluster was there, so it is expected to come back.
+    let reader =
+        Reader { cluster: cluster.patient(), output: output.clone(), task, is_following, timeout: frame.timeout };
+    let first = reading.attempt.unwrap_or(last);
+    let is_awaited = is_following && !(1..=last).contains(&first);
+    let mut offset = match reading.tail {
+        Some(lines) if !is_awaited => tail::start(&reader, first, lines).await?,
+        _ => 0,
+    };
+    if !is_following {
+        return print_log(reader.log(first, offset), output).await;
+    }
+    for number in first.max(1).. {
+        if !reader.begins(number).await? {
+            break;
+        }
+        if number > first.max(1) {
+            output.note(format!("{task}#{number} begins"));
+        }
+        print_log(reader.log(number, std::mem::take(&mut offset)).until_end(), output).await?;
+        if reading.attempt.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn print_log(mut log: Log<'_>, output: &Output) -> Result<(), Diagnostic> {
+    while let Some(Part { attempt, offset, gap, bytes }) = log.next().await? {
+        if gap > 0 {
+            output.note(format!("{gap} bytes of older output are not stored any more, or at a former node"));
+        }
+        if output.is_json() && !bytes.is_empty() {
+            let (text, encoding) = encoded(&bytes);
+            output.json_line(
+                json!({ "attempt": attempt, "offset": offset, "output": text, "output_encoding": encoding }),
+            );
+        } else {
+            output.bytes(&bytes);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,165 @@
+//! The logs of a task's attempts, read part by part. Each part is a request of its own, which any node can answer.
+
+use std::time::{Duration, Instant};
+
+use api::client::{Cluster, Reply};
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::task;
+use api::types::{LogsQuery, Task, TaskQuery};
+use bytes::Bytes;
+use protocol::TaskId;
+use sdk::handler::outputs::Stream;
+
+use crate::shell::output::{Color, Format, Output};
+use crate::shell::retry::reconnecting;
+use crate::tasks::steps::standing;
+
+/// A reader of the logs of one task.
+pub(crate) struct Reader {
+    pub(super) cluster: Cluster,
+    pub(super) output: Output,
+    pub(super) task: TaskId,
+    /// True if a log that is out of reach is awaited for as long as its attempt runs.
+    pub(super) is_following: bool,
+    /// The time without an answer after which a follower gives up.
+    pub(super) timeout: Option<Duration>,
+}
+
+/// The rest of the log of one attempt.
+pub(crate) struct Log<'a> {
+    reader: &'a Reader,
+    query: LogsQuery,
+    is_read: bool,
+    is_noted: bool,
+}
+
+/// A part of a log. It may be empty.
+pub(crate) struct Part {
+    /// The id of the attempt, such as `t42#1`.
+    pub(crate) attempt: Option<String>,
+    /// The position of the first byte.
+    pub(crate) offset: u64,
+    /// The number of bytes that are missing before it.
+    pub(crate) gap: u64,
+    pub(crate) bytes: Bytes,
+}
+
+impl Reader {
+    /// Creates a follower that prints no notes and has no time limit.
+    pub(crate) fn quiet(cluster: Cluster, task: TaskId) -> Self {
+        let output = Output::new(Format::Table, Color::Never, false, true);
+        Self { cluster: cluster.patient(), output, task, is_following: true, timeout: None }
+    }
+
+    /// Returns the output that an attempt has so far, from this position on. The number 0 means the last attempt.
+    pub(crate) fn log(&self, number: u32, offset: u64) -> Log<'_> {
+        let attempt = (number > 0).then_some(number);
+        let query = LogsQuery { attempt, offset: Some(offset), wait: Some(Duration::ZERO), ..LogsQuery::default() };
+        Log { reader: self, query, is_read: false, is_noted: false }
+    }
+
+    /// Waits until this attempt has begun. Returns false if the task has ended without it.
+    pub(crate) async fn begins(&self, number: u32) -> Result<bool, Diagnostic> {
+        let (begin, mut wait, mut is_noted) = (Instant::now(), Duration::ZERO, false);
+        loop {
+            let known = self.task(wait).await?;
+            if known.attempts >= number || known.is_final {
+                return Ok(known.attempts >= number);
+            }
+            if let Some(standing) = standing::summary(&known)
+                && !std::mem::replace(&mut is_noted, true)
+            {
+                self.output.note(format!("{} {standing}", self.task));
+            }
+            wait = (begin.elapsed() / 4).clamp(LOOK_MIN, LOOK_MAX);
+        }
+    }
+
+    /// Returns the task as soon as it has ended, or the wait has expired.
+    pub(crate) async fn task(&self, wait: Duration) -> Result<Task, Diagnostic> {
+        let ask = || self.cluster.poll(task::GET.request(&self.task, &TaskQuery { wait: Some(wait) }), wait);
+        reconnecting(self.timeout, &self.output, ask).await
+    }
+}
+
+impl Log<'_> {
+    /// Includes all further output of the attempt.
+    pub(crate) fn until_end(mut self) -> Self {
+        self.query.wait = Some(TURN);
+        self
+    }
+
+    /// Reads only one stream of a command that keeps them apart.
+    pub(crate) fn only(mut self, stream: Stream) -> Self {
+        self.query.stream = Some(stream.to_string());
+        self
+    }
+
+    /// Returns the position of the present end.
+    pub(super) async fn end(mut self) -> Result<u64, Diagnostic> {
+        let too_old = Diagnostic::new(Code::Invalid, "--tail needs cluster version 9")
+            .hint("upgrade all nodes, or pipe the log into `tail`");
+        self.query.tail_bytes = Some(0);
+        match self.next().await {
+            Err(error) if error.code == Code::Usage => Err(too_old.cause(error.message)),
+            Ok(Some(part)) if !part.bytes.is_empty() => Err(too_old),
+            part => Ok(part?.map_or(0, |part| part.offset)),
+        }
+    }
+
+    /// Returns the next part, or `None` if nothing follows that is within reach.
+    pub(crate) async fn next(&mut self) -> Result<Option<Part>, Diagnostic> {
+        if self.is_read {
+            return Ok(None);
+        }
+        let (asked, wait) = (self.query.offset.unwrap_or_default(), self.query.wait.unwrap_or_default());
+        let Some(reply) = self.reply(wait).await? else { return Ok(None) };
+        let offset: u64 = reply.header("x-offset").and_then(|offset| offset.parse().ok()).unwrap_or(asked);
+        let attempt = reply.header("x-attempt").map(str::to_owned);
+        self.query.offset = Some(offset.saturating_add(reply.body.len() as u64));
+        self.is_read = reply.header("x-last").is_some() || (wait.is_zero() && reply.body.is_empty());
+        Ok(Some(Part { attempt, offset, gap: offset.saturating_sub(asked), bytes: reply.body }))
+    }
+
+    async fn reply(&mut self, wait: Duration) -> Result<Option<Reply>, Diagnostic> {
+        let Reader { cluster, output, task, is_following, .. } = self.reader;
+        // An unreachable node is given up soon, because another attempt may run elsewhere.
+        let asked = cluster.clone().timeout(cluster.call_timeout().min(RELAY_WAIT + TIMEOUT)).waiting(wait);
+        let mut has_ended = false;
+        loop {
+            let error = match asked.send(task::LOGS.request(task, &self.query).waits(wait + RELAY_WAIT)).await {
+                Err(error) if *is_following && (error.code == Code::NotFound || error.is_retryable()) => error,
+                reply => return reply.map(Some),
+            };
+            if !std::mem::replace(&mut self.is_noted, true) {
+                output.note(&error.message);
+            }
+            if has_ended {
+                return Ok(None);
+            }
+            // The attempt may have ended while this process had no contact, so one more try follows.
+            let known = self.reader.task(Duration::ZERO).await?;
+            has_ended =
+                known.is_final || Some(known.attempts) > self.query.attempt || standing::summary(&known).is_some();
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Time of one request for further output.
+const TURN: Duration = Duration::from_secs(10);
+
+/// Time for which the asked node waits for the one with the log.
+const RELAY_WAIT: Duration = Duration::from_secs(5);
+
+/// Time limit for an answer, in addition to [`TURN`] and [`RELAY_WAIT`].
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Pause before the next request for a log that is out of reach.
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// The first interval between two looks at a task that has no further attempt yet.
+const LOOK_MIN: Duration = Duration::from_millis(50);
+
+/// The longest such interval. A task may wait for a year.
+const LOOK_MAX: Duration = Duration::from_secs(1);
