@@ -36,6 +36,27 @@ fn each_date_submits_one_task_although_the_master_dies() {
 }
 
 #[test]
+fn set_keeps_the_other_settings_and_add_names_those_that_it_drops() {
+    let cluster = TestCluster::of_any_size();
+    let schedule = |line: &str| {
+        let ended = ask(&cluster, &Vec::from_iter(["schedule"].into_iter().chain(line.split(' '))));
+        assert!(ended.status.success(), "{line}: {}", err(&ended));
+        ended
+    };
+    schedule("add report --cron @yearly --tz Asia/Tokyo --retries 7 --env A=1 --folder / -- false");
+    let told = err(&schedule("set report --cron @monthly --env B=2 -- printenv A B"));
+    assert!(told.contains("to @monthly Asia/Tokyo") && told.contains("--env from A to A,B"), "{told}");
+    assert!(ask(&cluster, &["task", "wait", &out(&schedule("run report"))]).status.success());
+    cluster.until("the run has both variables", || out(&schedule("logs report")) == "1\n2");
+
+    let told = err(&schedule("add report --cron @yearly --tz UTC -- true"));
+    for part in ["--retries from 7 to 3", "--folder from / to none", "tenure schedule set"] {
+        assert!(told.contains(part), "{told}");
+    }
+    schedule("rm report");
+}
+
+#[test]
 fn a_node_knows_the_zones_that_its_machine_lacks() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().expect("a temporary folder"));
     // A folder without any zone would be ignored.

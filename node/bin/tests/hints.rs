@@ -15,6 +15,7 @@ use crate::Cli;
 const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/hooks.rs", &["schedule add", "schedule import"]),
     ("node/cli/src/tasks/schedule/mod.rs", &["schedule add", "schedule import"]),
+    ("node/cli/src/tasks/schedule/set.rs", &["schedule set"]),
     ("node/cli/src/tasks/schedule", &["schedule import"]),
     ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
     ("node/cli/src/tasks/map", &["map"]),

@@ -1,10 +1,13 @@
 //! Requests and answers of the routes for schedules.
 
+mod settings;
+
 use std::ffi::OsStr;
 
 use protocol::state::Skips;
 use serde::{Deserialize, Serialize};
 
+pub use self::settings::{ConfigureSchedule, ScheduleSetting, ScheduleSettings};
 use super::hooks::Hook;
 use super::task::NewTask;
 use crate::endpoint::{Body, Name};
@@ -23,6 +26,10 @@ endpoints! {
 
     /// Add or replace a schedule.
     SET: Endpoint<Name, Body<NewSchedule>, Schedule> = PUT "/v1/schedules/{name}", "setSchedule", repeatable;
+
+    /// Change some settings of a schedule.
+    CONFIGURE: Endpoint<Name, Body<ConfigureSchedule>, Schedule> =
+        POST "/v1/schedules/{name}/settings", "configureSchedule", repeatable;
 
     /// Remove a schedule.
     REMOVE: Endpoint<Name, (), Schedule> = DELETE "/v1/schedules/{name}", "removeSchedule";
@@ -114,6 +121,15 @@ pub struct Schedule {
     /// The command of an `exec` task as a line for a shell, cut with `...` after 1,000 bytes. An observer does not get it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The folder that the command needs. An observer does not get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
+    /// The names of the variables of the command. An observer does not get them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub env: Vec<String>,
+    /// The names of the headers of its task. An observer does not get them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headers: Vec<String>,
     /// The options of its task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<TaskOptions>,

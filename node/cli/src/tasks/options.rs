@@ -57,7 +57,7 @@ pub(crate) struct TaskOptions {
     #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
     needs: Vec<(String, String)>,
     #[command(flatten)]
-    resources: AskedResources,
+    pub(crate) resources: AskedResources,
     /// Run only under this limit, which `tenure limit set` sets; repeat the flag for further limits
     #[arg(long = "limit", value_name = "NAME")]
     limits: Vec<String>,

@@ -127,6 +127,21 @@ pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition)
     client.order(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
 }
 
+/// Stores a schedule that was read and then edited. Returns false if another client has changed it meanwhile.
+pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
+    let ScheduleDetails { name, edition, schedule, .. } = edited;
+    let (next, schedule) = (first_tick(&schedule.timing)?, Box::new(schedule));
+    // Without an edition, the request is sent for its refusal: the cluster is too old, or the token hides a part.
+    match client.order(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next }).await
+    {
+        Err(Error::Conflict { .. }) if edition.is_none() => {
+            Err(Error::Denied("the schedule names a kind or a limit outside the prefix of the token".into()))
+        }
+        Err(Error::Conflict { .. }) => Ok(false),
+        answer => answer.map(|_| true),
+    }
+}
+
 /// Returns some schedules.
 pub async fn read(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
     match client.read_if_known(Query::ScheduleDetails(range.clone())).await? {

@@ -1,13 +1,14 @@
 //! The routes under `/v1/schedules`.
 
 mod leftovers;
+mod settings;
 
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Body, Name};
 use api::pages::PageQuery;
-use api::tasks::schedules::{self, ScheduleQuery};
+use api::tasks::schedules::{self, ConfigureSchedule, ScheduleQuery};
 use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, millis};
 use axum::http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
@@ -17,8 +18,9 @@ use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, 
 use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::exec::Order;
 use sdk::tasks::recurring::check_repeatable;
-use sdk::tasks::schedules::{define, named, next_ticks, read};
+use sdk::tasks::schedules::{define, named, next_ticks, read, replace};
 
+use self::settings::Edit;
 use super::hooks::{self, sees_inputs};
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -31,13 +33,14 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::LIST, list);
     routes.add(schedules::GET, show);
     routes.add(schedules::SET, set);
+    routes.add(schedules::CONFIGURE, configure);
     routes.add(schedules::REMOVE, remove);
     routes.add(schedules::RUN, run);
     routes.add(schedules::PAUSE, pause);
     routes.add(schedules::RESUME, resume);
     routes.refuse_verbs("/v1/schedules/{name}/{verb}", |name, verb| {
         let why = format!("no such path: /v1/schedules/{}/{}", name.escape_debug(), verb.escape_debug());
-        Diagnostic::new(Code::NotFound, why).hint("end the path with `run`, `pause` or `resume`")
+        Diagnostic::new(Code::NotFound, why).hint("end the path with `run`, `pause`, `resume` or `settings`")
     });
 }
 
@@ -47,7 +50,8 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
         Diagnostic::new(Code::Invalid, format!("invalid schedule: {error}"))
             .hint(r#"send for example {"cron": "0 2 * * *", "zone": "Europe/Berlin", "task": {"kind": "report"}}"#)
     })?;
-    let (timing, overlap, missed) = (timing(&new)?, overlap(new.overlap)?, missed(new.missed)?);
+    let (timing, overlap, missed) =
+        (timing(new.cron, new.zone, new.every_ms)?, overlap(new.overlap)?, missed(new.missed)?);
     let mut schedule = ScheduleDefinition::new(timing, state.definition(&new.task).await?);
     (schedule.overlap, schedule.missed) = (overlap, missed);
     if let Some(task) = &new.on_failure {
@@ -58,6 +62,28 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     state.answer(define(&client, name.clone(), schedule)).await?;
     let schedule = state.answer(named(&client, &name)).await?;
     Ok(answer(&schedule, 1))
+}
+
+async fn configure(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: Body<ConfigureSchedule>,
+) -> Answer<Schedule> {
+    let request: ConfigureSchedule = body::parsed(body::counted(body, &shapes::SCHEDULE_CHANGE)?, |error| {
+        Diagnostic::new(Code::Invalid, format!("invalid settings: {error}"))
+            .hint(r#"send for example {"set": {"cron": "0 3 * * *"}, "clear": ["on_failure"]}"#)
+    })?;
+    let (edit, client) = (Edit::new(&state, request).await?, state.client(&headers));
+    for _ in 0..EDITS_MAX {
+        let mut found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
+        edit.apply_to(&mut found.schedule)?;
+        if state.answer(replace(&client, found)).await.map_err(|why| naming("schedule", &name, why))? {
+            return Ok(answer(&state.answer(named(&client, &name)).await?, 1));
+        }
+    }
+    let why = format!("other clients keep changing the schedule `{}`", name.escape_debug());
+    Err(Diagnostic::new(Code::Conflict, why).hint("try again"))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
@@ -132,13 +158,12 @@ async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Ans
     show(state, headers, name, ScheduleQuery::default()).await
 }
 
-fn timing(new: &NewSchedule) -> Result<Timing, Diagnostic> {
-    match (&new.cron, new.every_ms) {
-        (Some(cron), None) => {
-            let zone = new.zone.clone().unwrap_or_else(|| "UTC".to_owned());
-            Ok(Timing::Cron { expression: cron.clone(), zone })
+fn timing(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> Result<Timing, Diagnostic> {
+    match (cron, zone, every_ms) {
+        (Some(expression), zone, None) => {
+            Ok(Timing::Cron { expression, zone: zone.unwrap_or_else(|| "UTC".to_owned()) })
         }
-        (None, Some(every_ms)) if new.zone.is_none() => Ok(Timing::Every(Duration::from_millis(every_ms))),
+        (None, None, Some(every_ms)) => Ok(Timing::Every(Duration::from_millis(every_ms))),
         _ => Err(Diagnostic::new(
             Code::Invalid,
             "a schedule needs either `cron`, optionally with a `zone`, or `every_ms`",
@@ -179,12 +204,17 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let date = |date: UnixTime| in_words(date, &time_zone);
     let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
     let order = task.and_then(|task| Order::of_task(&task.spec.kind, &task.spec.payload));
-    let words = order.as_ref().filter(|_| sees_inputs()).map(|order| order.command.iter().map(|word| &word.0));
+    let (seen_task, seen_order) = if sees_inputs() { (task, order.as_ref()) } else { (None, None) };
     Schedule {
         schema: Schema,
         name: view.name.clone(),
         kind: view.schedule.task.spec.kind.clone(),
-        command: words.map(Schedule::command_line),
+        command: seen_order.map(|order| Schedule::command_line(order.command.iter().map(|word| &word.0))),
+        folder: seen_order
+            .and_then(|order| order.folder.as_ref())
+            .map(|folder| folder.0.to_string_lossy().into_owned()),
+        env: seen_order.into_iter().flat_map(|order| order.env.keys().cloned()).collect(),
+        headers: seen_task.into_iter().flat_map(|task| task.options.headers.keys().cloned()).collect(),
         options: task.map(TaskOptions::from),
         tenant: task.and_then(|task| task.options.tenant.clone()),
         cron,
@@ -230,3 +260,6 @@ const LIST_MAX: u32 = 1000;
 
 /// The greatest number of dates in one answer.
 const NEXT_MAX: u32 = 100;
+
+/// The number of times that one request reads and edits a schedule. Each conflict is the success of another client.
+const EDITS_MAX: usize = 32;

@@ -132,6 +132,39 @@ async fn a_run_has_the_options_of_a_recurring_submission() {
     assert_eq!(fixture.get("/v1/tasks/t1/input").await["headers"], json!({ "id": "7" }));
 }
 
+#[tokio::test]
+async fn a_change_keeps_all_that_it_does_not_name() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let client = unlimited(&fixture);
+    let stored = async || sdk::tasks::schedules::named(&client, "s").await.unwrap().schedule;
+    let change = |request: Value| fixture.post("/v1/schedules/s/settings", request);
+    assert_eq!(change(json!({})).await.unwrap_err().code, Code::NotFound);
+    client.recurring("s", Timing::Every(Duration::from_secs(60)), client.submit_raw("mail", "")).await.unwrap();
+    let (bare, next) = (stored().await, fixture.get("/v1/schedules/s").await["next"].clone());
+
+    let options = json!({
+        "retries": 3, "backoff_ms": 5, "backoff_max_ms": 9, "jitter": "full", "timeout_ms": 7, "priority": 1,
+        "needs": { "a": "b" }, "headers": { "id": "7" }, "tenant": "t", "keep_ms": 3_600_000,
+    });
+    let all = json!({
+        "overlap": "queue", "missed": "all", "payload": 1, "start_in_ms": 1, "deadline_in_ms": 9_000, "one_per": "k",
+        "resources": { "cpus": 1, "licence": 2 }, "options": options, "on_failure": { "kind": "mail", "queue": true },
+    });
+    assert_eq!(change(json!({ "set": all })).await.unwrap()["next"], next);
+    let mut expected = stored().await;
+    (expected.missed, expected.task.spec.priority) = (Missed::Skip, 0);
+    tokio::try_join!(change(json!({ "set": { "missed": "skip" } })), change(json!({ "clear": ["priority"] }))).unwrap();
+    for wrong in [json!({ "zone": "UTC" }), json!({ "exec": { "folder": "/" } }), json!({ "every_ms": 1 })] {
+        assert_eq!(change(json!({ "set": wrong })).await.unwrap_err().code, Code::Invalid, "{wrong}");
+    }
+    assert_eq!(stored().await, expected);
+
+    assert_eq!(change(json!({ "set": { "delivery": "at-most-once" } })).await.unwrap()["options"]["retries"], 0);
+    change(json!({ "clear": api::types::ScheduleSetting::WORDS })).await.unwrap();
+    assert_eq!(stored().await, bare);
+}
+
 fn hourly(command: &[&str]) -> Schedule {
     let task = TaskSpec::new("exec", json!({ "command": command, "crontab": "imported" }).to_string());
     let timing = Timing::Every(Duration::from_secs(3_600));

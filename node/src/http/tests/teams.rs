@@ -121,6 +121,8 @@ const REQUESTS: &[(May, &str)] = &[
     (OPERATE, r#"PUT /v1/schedules/$pnightly {"every_ms": 60000, "task": {"kind": "@pjob"}}"#),
     (OPERATE, r#"PUT /v1/schedules/@pnightly {"every_ms": 60000, "task": {"kind": "$pjob"}}"#),
     (OPERATE, r#"PUT /v1/schedules/@pnightly {"every_ms": 60000, "task": {"kind": "@pjob", "limits": ["$pdb"]}}"#),
+    (OPERATE, r#"POST /v1/schedules/$pnightly/settings {"set": {"every_ms": 60000}}"#),
+    (OPERATE, r#"POST /v1/schedules/@pnightly/settings {"set": {"limits": ["$pdb"]}}"#),
     (OPERATE, "DELETE /v1/schedules/$pnightly"),
     (OPERATE, "POST /v1/schedules/$pnightly/run"),
     (OPERATE, "POST /v1/schedules/$pnightly/pause"),

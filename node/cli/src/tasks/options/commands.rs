@@ -42,6 +42,11 @@ impl CommandOptions {
         Ok(Word(folder(self.folder.as_deref())?.into()))
     }
 
+    /// Returns the folder if the user has named one.
+    pub(crate) fn named_folder(&self) -> Result<Option<Word>, Diagnostic> {
+        self.folder.is_some().then(|| self.folder()).transpose()
+    }
+
     /// Returns the variables. Of two values for one name, the last one counts, as in a shell.
     pub(crate) fn env(&self) -> BTreeMap<String, Word> {
         self.env.iter().cloned().collect_tree()

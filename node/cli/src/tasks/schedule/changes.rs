@@ -1,19 +1,21 @@
-//! The differences between the schedule that an earlier import has made of a job, and the one that it gets.
+//! The differences between a schedule and the one that replaces it.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use api::types::{NewSchedule, Schedule, TaskOptions};
+use api::types::{Delivery, Missed, NewSchedule, Overlap, Schedule, TaskOptions};
+use protocol::state::{TaskDefinition, TaskSpec};
 use sdk::tasks::hooks::described;
 use serde::Serialize;
 
 use super::jobs::Planned;
+use super::view::dates;
 use crate::tasks::shown_options::as_flags;
 
 /// A flag that gets another value.
 #[derive(Debug, Serialize)]
 pub(super) struct Change {
-    flag: &'static str,
+    pub(super) flag: &'static str,
     from: Option<String>,
     to: Option<String>,
 }
@@ -62,4 +64,42 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<Change> {
         all.push(Change::of("--tenant", old.tenant.as_ref(), task.options.tenant));
     }
     all.into_iter().flatten().collect()
+}
+
+/// Returns all differences that the answers of a node show.
+pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<Change> {
+    let work = [
+        Change::of("dates", dates(old), dates(new)),
+        Change::of("--kind", Some(&old.kind), Some(&new.kind)),
+        Change::of("command", old.command.as_ref(), new.command.as_ref()),
+        Change::of("--on-failure", old.on_failure.as_ref(), new.on_failure.as_ref()),
+    ];
+    work.into_iter().flatten().chain(of_flags(old, new)).collect()
+}
+
+/// Returns the flags that have gone back to their defaults.
+pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<Change> {
+    let options = Some(TaskOptions::from(&TaskDefinition::from(TaskSpec::new("", ""))));
+    let defaults = flags(&Schedule { options, overlap: Overlap::Skip, missed: Missed::Once, ..Schedule::default() });
+    of_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()
+}
+
+fn of_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = Change> {
+    flags(old).into_iter().zip(flags(new)).filter_map(|((flag, from), (_, to))| Change::of(flag, from, to))
+}
+
+/// Returns the flags that have a default, with their values.
+fn flags(schedule: &Schedule) -> Vec<(&'static str, Option<String>)> {
+    let listed = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
+    let is_once = schedule.options.as_ref().is_some_and(|options| options.delivery == Delivery::AtMostOnce);
+    let own = [
+        ("--overlap", Some(schedule.overlap.to_string())),
+        ("--missed", Some(schedule.missed.to_string())),
+        ("--folder", schedule.folder.clone()),
+        ("--env", listed(&schedule.env)),
+        ("--task-header", listed(&schedule.headers)),
+        ("--tenant", schedule.tenant.clone()),
+        ("--at-most-once", Some(is_once.to_string())),
+    ];
+    own.into_iter().chain(schedule.options.iter().flat_map(as_flags)).collect()
 }

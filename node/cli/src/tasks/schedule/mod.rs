@@ -4,6 +4,7 @@ mod changes;
 mod crontab;
 mod import;
 mod jobs;
+mod set;
 mod sources;
 mod view;
 
@@ -13,15 +14,17 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::schedules;
-use api::types::{Missed, NewSchedule, NewTask, Overlap, ScheduleQuery, millis};
+use api::types::{Missed, NewSchedule, NewTask, Overlap, Schedule, ScheduleQuery, millis};
 use protocol::state::When;
 
 use self::view::{list, show, show_details};
 use crate::compat::knows_places;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
+use crate::shell::output::Output;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{CommandOptions, TaskOptions, command_task};
+use crate::tasks::task_logs::{self, Reading, Source};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -30,6 +33,11 @@ pub enum Verb {
     ///
     /// Each date runs the command once, on one node, also if the master fails at that moment.
     Add(Box<Add>),
+    /// Change some settings of a schedule, and keep the others
+    ///
+    /// A flag that is left out keeps its value, whatever its default is. Flags that can be repeated add to what the schedule has.
+    /// --on-failure replaces the hook with all its options. Runs that are submitted already stay as they are.
+    Set(Box<set::Args>),
     /// List the schedules
     Ls,
     /// Show a schedule with its command, its options and the state of its last task
@@ -37,6 +45,8 @@ pub enum Verb {
         /// Name of the schedule
         name: String,
     },
+    /// Print the output of the last run of a schedule
+    Logs(Logs),
     /// Show the next dates of a schedule
     Next {
         /// Name of the schedule
@@ -102,6 +112,15 @@ pub struct Add {
     command: Vec<OsString>,
 }
 
+/// Flags of `schedule logs`.
+#[derive(Debug, clap::Args)]
+pub struct Logs {
+    /// Name of the schedule
+    name: String,
+    #[command(flatten)]
+    reading: Reading,
+}
+
 /// Flags for all new schedules.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -133,13 +152,15 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             add.choices.options.task()?;
             add.choices.hook.task()?;
             let (name, schedule) = add.schedule(knows_places(&cluster).await?)?;
-            let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok().and_then(|it| it.on_failure);
+            let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok();
             let added = cluster.call(schedules::SET.document(), &name, &schedule).await?;
             show(&added, frame);
-            if let Some(hook) = earlier.filter(|_| schedule.on_failure.is_none()) {
-                output.warning(&format!("the hook of {name} is removed, because --on-failure is missing: {hook}"));
+            if let Some(earlier) = earlier {
+                warn_of_losses(&earlier, &added, output);
             }
         }
+        Verb::Set(args) => set::run(*args, &cluster, frame).await?,
+        Verb::Logs(Logs { name, reading }) => return task_logs::print(Source::Schedule(name), reading, frame).await,
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Get { name } => {
             show_details(&cluster, &cluster.fetch(schedules::GET.document().at(&name)).await?, output).await;
@@ -197,6 +218,19 @@ impl Choices {
         let missed = self.missed.as_deref().map(Missed::from);
         let on_failure = self.hook.task_for(&task, command)?;
         Ok(NewSchedule { overlap, missed, task, on_failure, ..NewSchedule::default() })
+    }
+}
+
+/// Names the settings that a schedule has lost, because it was added again without them.
+fn warn_of_losses(old: &Schedule, new: &Schedule, output: &Output) {
+    let (name, resets) = (&new.name, changes::resets(old, new));
+    let hook = old.on_failure.as_ref().filter(|_| new.on_failure.is_none());
+    if let Some(hook) = hook {
+        output.warning(&format!("the hook of {name} is removed, because --on-failure is missing: {hook}"));
+    }
+    resets.iter().for_each(|reset| output.warning(&format!("adding {name} again has reset {reset}")));
+    if hook.is_some() || !resets.is_empty() {
+        output.note("`tenure schedule set` changes some settings and keeps the others");
     }
 }
 

@@ -102,7 +102,7 @@ fn cells(schedule: &Schedule, output: &Output) -> Vec<String> {
     ]
 }
 
-fn dates(schedule: &Schedule) -> Option<String> {
+pub(super) fn dates(schedule: &Schedule) -> Option<String> {
     let every = schedule.every_ms.map(|every| format!("every {}", times::exact(every)));
     let zone = schedule.zone.as_deref().unwrap_or_default();
     schedule.cron.as_ref().map(|cron| format!("{cron} {zone}")).or(every)

@@ -1,7 +1,7 @@
 //! The limits on the lists and maps of each request. A test finds a list in the OpenAPI description that has none.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
-use api::types::JobSetting;
+use api::types::{JobSetting, ScheduleSetting};
 use protocol::state::Resources;
 use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_EFFECTS, MAX_HEADERS, MAX_KINDS, MAX_LABELS,
@@ -26,6 +26,11 @@ pub(crate) const TASK_IDS: Shape = Object(&[("tasks", IDS)]);
 pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES), ("changes", CHANGES)]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", HOOK)]);
+
+pub(crate) const SCHEDULE_CHANGE: Shape = Object(&[
+    ("set", Object(&[("options", CHANGES), ("resources", RESOURCES), ("limits", LIMITS), ("on_failure", HOOK)])),
+    ("clear", List(Count::new(ScheduleSetting::WORDS.len(), "settings", Invalid), &Plain)),
+]);
 
 pub(crate) const TRANSACTION: Shape = Object(&[
     ("when", List(Count::new(MAX_STEPS, "conditions", TooLarge), &Plain)),
@@ -103,7 +108,7 @@ const fn task_fields(hook: Shape) -> [(&'static str, Shape); 6] {
         ("resources", RESOURCES),
         ("headers", HEADERS),
         ("after", List(Count::new(MAX_AFTER, "tasks to wait for", Invalid).together(MAX_BATCH), &Plain)),
-        ("limits", List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain)),
+        ("limits", LIMITS),
         ("on_failure", hook),
     ]
 }
@@ -113,6 +118,8 @@ const HOOK: Shape = Object(&task_fields(Refused("a hook cannot have a hook")));
 const TASKS: Shape = List(Count::new(TASKS_MAX, "tasks in one batch", Invalid), &TASK);
 
 const IDS: Shape = List(Count::new(TASKS_MAX, "tasks", Usage), &Plain);
+
+const LIMITS: Shape = List(Count::new(MAX_TASK_LIMITS, "limits for one task", TooLarge), &Plain);
 
 const HEADERS: Shape = Map(Count::new(MAX_HEADERS, "headers for one task", Invalid));
 

@@ -1,0 +1,201 @@
+//! `tenure schedule set`: changes some settings of a schedule.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::schedules;
+use api::types::{ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis};
+use api::{compat, parse};
+use clap::builder::PossibleValuesParser;
+use sdk::handler::exec;
+use sdk::handler::word::Word;
+use serde_json::json;
+use serde_json::value::to_raw_value;
+
+use super::view::show;
+use super::{Choices, changes, own_zone};
+use crate::shell::frame::Frame;
+use crate::tasks::options::{CommandOptions, command_task};
+
+/// Flags of `schedule set`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Name of the schedule
+    name: String,
+    /// New dates as a cron expression; the time zone stays
+    #[arg(long, value_parser = parse::cron, value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// New time zone of the expression
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    tz: Option<String>,
+    /// New time between two dates
+    #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
+    every: Option<Duration>,
+    /// Remove the setting of this flag, such as `on-failure` or `retries`; can be repeated
+    #[arg(long, value_parser = PossibleValuesParser::new(FLAGS.iter().map(|(flag, _)| *flag)))]
+    #[arg(value_name = "SETTING", hide_possible_values = true)]
+    clear: Vec<String>,
+    #[command(flatten)]
+    choices: Choices,
+    /// New kind of the task
+    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"])]
+    kind: Option<String>,
+    /// New input of the task
+    #[arg(long, value_name = "TEXT", conflicts_with = "command")]
+    payload: Option<String>,
+    #[command(flatten)]
+    command_options: CommandOptions,
+    /// New command; the folder and the variables stay
+    #[arg(last = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+    let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
+    let cleared = FLAGS.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
+    let request =
+        ConfigureSchedule { set: args.settings(&old)?, clear: cleared.map(|(_, setting)| setting.clone()).collect() };
+    if json!(request) == json!(ConfigureSchedule::default()) {
+        return Err(Diagnostic::new(Code::Usage, "no setting is named")
+            .hint("give a flag such as --cron, --retries or --clear"));
+    }
+    let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await.map_err(explained)?;
+    show(&new, frame);
+    let changes = changes::shown(&old, &new);
+    changes.iter().for_each(|change| frame.output.note(format!("changed {change}")));
+    // The answer has no values of these, which may be secrets.
+    let has_headers = request.set.options.is_some_and(|options| !options.headers.is_empty());
+    let has_env = !args.command_options.env().is_empty();
+    for (flag, is_given) in [("--payload", args.payload.is_some()), ("--env", has_env), ("--task-header", has_headers)]
+    {
+        if is_given && changes.iter().all(|change| change.flag != flag) {
+            frame.output.note(format!("set {flag}"));
+        }
+    }
+    Ok(())
+}
+
+impl Args {
+    /// Returns the named settings. A schedule that gets its first expression or command gets them as from `add`.
+    fn settings(&self, old: &Schedule) -> Result<ScheduleSettings, Diagnostic> {
+        let needs_zone = self.tz.is_some() || (self.cron.is_some() && old.cron.is_none());
+        let mut set = ScheduleSettings {
+            cron: self.cron.clone(),
+            zone: needs_zone.then(|| own_zone(self.tz.as_deref())).transpose()?,
+            every_ms: self.every.map(millis),
+            kind: self.kind.clone(),
+            payload_text: self.payload.clone(),
+            ..self.choices.settings()?
+        };
+        let (options, has_command) = (&self.command_options, !self.command.is_empty());
+        if has_command && old.kind != exec::KIND {
+            let task = command_task(&options.order(self.command.clone(), true)?, &Default::default());
+            (set.kind, set.payload) = (Some(task.kind), task.payload);
+        } else if has_command || *options != CommandOptions::default() {
+            let (command, folder) = (Vec::from_iter(self.command.iter().cloned().map(Word)), options.named_folder()?);
+            let parts = json!({ "command": command, "folder": folder, "env": options.env() });
+            set.exec = Some(to_raw_value(&parts).expect("it is JSON already"));
+        }
+        Ok(set)
+    }
+}
+
+impl Choices {
+    fn settings(&self) -> Result<ScheduleSettings, Diagnostic> {
+        let NewSchedule { overlap, missed, task, on_failure, .. } =
+            self.schedule(self.options.task()?, &CommandOptions::default())?;
+        if task.start_at.is_some() {
+            return Err(Diagnostic::new(Code::Usage, "--at fits only one run").hint("change the dates with --cron"));
+        }
+        let options = ChangedOptions {
+            retries: task.retries,
+            timeout_ms: task.timeout_ms,
+            backoff_ms: task.backoff_ms,
+            backoff_max_ms: task.backoff_max_ms,
+            jitter: task.jitter,
+            priority: task.priority,
+            needs: additions(task.needs),
+            headers: additions(task.headers),
+            tenant: task.tenant,
+            keep_ms: task.keep_ms,
+        };
+        Ok(ScheduleSettings {
+            overlap,
+            missed,
+            on_failure,
+            delivery: task.delivery,
+            start_in_ms: task.start_in_ms,
+            deadline_in_ms: task.deadline_in_ms,
+            one_per: task.one_per,
+            survive_outage_ms: task.survive_outage_ms,
+            limits: task.limits,
+            queue: task.queue,
+            resources: self.options.resources.amounts()?,
+            options: (options != ChangedOptions::default()).then_some(options),
+            ..ScheduleSettings::default()
+        })
+    }
+}
+
+fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>> {
+    texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
+}
+
+fn explained(error: Diagnostic) -> Diagnostic {
+    if !compat::is_unknown_path(&error) {
+        return error;
+    }
+    Diagnostic::new(Code::Invalid, "the node runs an earlier release, which cannot change single settings")
+        .hint("upgrade all nodes, or give all settings to `tenure schedule add`")
+}
+
+/// The values of `--clear`.
+const FLAGS: &[(&str, ScheduleSetting)] = &[
+    ("overlap", ScheduleSetting::Overlap),
+    ("missed", ScheduleSetting::Missed),
+    ("payload", ScheduleSetting::Payload),
+    ("folder", ScheduleSetting::Folder),
+    ("env", ScheduleSetting::Env),
+    ("at-most-once", ScheduleSetting::Delivery),
+    ("retries", ScheduleSetting::Retries),
+    ("backoff", ScheduleSetting::Backoff),
+    ("backoff-max", ScheduleSetting::BackoffMax),
+    ("jitter", ScheduleSetting::Jitter),
+    ("attempt-timeout", ScheduleSetting::Timeout),
+    ("in", ScheduleSetting::Start),
+    ("deadline", ScheduleSetting::Deadline),
+    ("priority", ScheduleSetting::Priority),
+    ("needs", ScheduleSetting::Needs),
+    ("cpus", ScheduleSetting::Cpus),
+    ("memory", ScheduleSetting::Memory),
+    ("gpus", ScheduleSetting::Gpus),
+    ("resource", ScheduleSetting::OtherResources),
+    ("limit", ScheduleSetting::Limits),
+    ("one-per", ScheduleSetting::OnePer),
+    ("survive-outage", ScheduleSetting::SurviveOutage),
+    ("tenant", ScheduleSetting::Tenant),
+    ("task-header", ScheduleSetting::Headers),
+    ("keep", ScheduleSetting::Keep),
+    ("on-failure", ScheduleSetting::OnFailure),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_flag_of_add_can_be_set_and_each_option_cleared() {
+        let flags = |command: clap::Command| {
+            Vec::from_iter(command.get_arguments().filter_map(|flag| flag.get_long().map(str::to_owned)))
+        };
+        let own = flags(<Args as clap::Args>::augment_args(clap::Command::new("set")));
+        for flag in flags(<super::super::Add as clap::Args>::augment_args(clap::Command::new("add"))) {
+            let is_option = !["cron", "tz", "every", "kind", "queue", "at"].contains(&flag.as_str())
+                && !flag.starts_with("on-failure-");
+            assert!(own.contains(&flag) && FLAGS.iter().any(|(name, _)| *name == flag) == is_option, "{flag}");
+        }
+    }
+}

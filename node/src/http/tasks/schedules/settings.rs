@@ -1,0 +1,200 @@
+//! The change of some settings of a stored schedule.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{ConfigureSchedule, NewTask, ScheduleSetting, ScheduleSettings};
+use protocol::state::{Delivery, Hook, ScheduleDefinition, TaskChanges, TaskDefinition, TaskSpec, Timing, When};
+use sdk::handler::exec::{self, Order};
+use sdk::handler::word::Word;
+use serde::Deserialize;
+
+use super::{missed, overlap, timing, unknown};
+use crate::http::HttpState;
+
+/// A request whose values are converted. It can be applied again after a conflict.
+pub(super) struct Edit {
+    set: ScheduleSettings,
+    clear: Vec<ScheduleSetting>,
+    /// The kind, the input and the delivery, as far as `set` names them.
+    given: TaskSpec,
+    options: TaskChanges,
+    exec: Option<OrderParts>,
+    hook: Option<Hook>,
+}
+
+/// The content of [`ScheduleSettings::exec`].
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct OrderParts {
+    command: Vec<Word>,
+    folder: Option<Word>,
+    env: BTreeMap<String, Word>,
+}
+
+impl Edit {
+    pub(super) async fn new(state: &HttpState, request: ConfigureSchedule) -> Result<Self, Diagnostic> {
+        let ConfigureSchedule { set, clear } = request;
+        let ScheduleSettings { kind, payload, payload_text, delivery, options, resources, .. } = set.clone();
+        let queue = set.queue || kind.is_none();
+        let task =
+            NewTask { kind: kind.unwrap_or_default(), payload, payload_text, delivery, queue, ..NewTask::default() };
+        let given = state.definition(&task).await?.spec;
+        let hook = match &set.on_failure {
+            Some(task) => Some(state.hook(task).await?),
+            None => None,
+        };
+        let options = options.unwrap_or_default().with_resources(resources)?;
+        let exec = set.exec.as_ref().map(|parts| serde_json::from_str::<OrderParts>(parts.get())).transpose();
+        let exec = exec.map_err(|error| Diagnostic::new(Code::Invalid, format!("`exec`: {error}")))?;
+        Ok(Self { set, clear, given, options, exec, hook })
+    }
+
+    pub(super) fn apply_to(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
+        self.clear.iter().try_for_each(|setting| reset(setting, schedule))?;
+        self.set_dates(schedule)?;
+        self.set_task(&mut schedule.task);
+        self.set_commands(schedule)
+    }
+
+    fn set_dates(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
+        let (cron, zone, every_ms) = (self.set.cron.clone(), self.set.zone.clone(), self.set.every_ms);
+        schedule.timing = match schedule.timing.clone() {
+            old if cron.is_none() && zone.is_none() && every_ms.is_none() => old,
+            Timing::Cron { expression, zone: old } if every_ms.is_none() => {
+                timing(cron.or(Some(expression)), zone.or(Some(old)), None)?
+            }
+            _ => timing(cron, zone, every_ms)?,
+        };
+        if self.set.overlap.is_some() {
+            schedule.overlap = overlap(self.set.overlap.clone())?;
+        }
+        if self.set.missed.is_some() {
+            schedule.missed = missed(self.set.missed.clone())?;
+        }
+        Ok(())
+    }
+
+    fn set_task(&self, task: &mut TaskDefinition) {
+        let Self { set, given, options, .. } = self;
+        let ends_command = task.spec.kind == exec::KIND && set.kind.as_ref().is_some_and(|kind| kind != exec::KIND);
+        if ends_command || set.payload.is_some() || set.payload_text.is_some() {
+            task.spec.payload = given.payload.clone();
+        }
+        if set.kind.is_some() {
+            task.spec.kind.clone_from(&given.kind);
+        }
+        if set.delivery.is_some() {
+            set_delivery(task, given.delivery);
+        }
+        let after = |span_ms: u64| When::In(Duration::from_millis(span_ms));
+        task.plan.start = set.start_in_ms.map(after).or(task.plan.start);
+        task.plan.deadline = set.deadline_in_ms.map(after).or(task.plan.deadline);
+        task.plan.limits.names.extend(set.limits.iter().cloned());
+        task.plan.limits.one_per = set.one_per.clone().or(task.plan.limits.one_per.take());
+        task.options.survive_outage = set.survive_outage_ms.map_or(task.options.survive_outage, Duration::from_millis);
+        options.apply_to(task);
+    }
+
+    /// Changes the command and the hook, which share their variables.
+    fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
+        if let Some(OrderParts { command, folder, env }) = &self.exec {
+            edit_order(&mut schedule.task, |order| {
+                if !command.is_empty() {
+                    order.command.clone_from(command);
+                }
+                if folder.is_some() {
+                    (order.folder, order.preferred_folder) = (folder.clone(), None);
+                }
+            });
+            edit_variables(schedule, |all| all.extend(env.clone()));
+        }
+        let order = Order::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
+        if order.is_none() && (self.exec.is_some() || schedule.task.spec.kind == exec::KIND) {
+            return Err(Diagnostic::new(
+                Code::Invalid,
+                "these settings need a command, and the schedule would have none",
+            )
+            .hint("give one with `tenure schedule set NAME -- COMMAND`"));
+        }
+        if let Some(mut hook) = self.hook.clone() {
+            let inherited = order.unwrap_or_default().env;
+            edit_order(&mut hook.task, |own| {
+                let mut named = std::mem::replace(&mut own.env, inherited);
+                own.env.append(&mut named);
+            });
+            schedule.on_failure = Some(Box::new(hook));
+        }
+        Ok(())
+    }
+}
+
+/// Gives a setting the value that it has in a new schedule.
+fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
+    let (task, standard) = (&mut schedule.task, TaskSpec::new("", ""));
+    match setting {
+        ScheduleSetting::Overlap => schedule.overlap = overlap(None)?,
+        ScheduleSetting::Missed => schedule.missed = missed(None)?,
+        ScheduleSetting::Payload => task.spec.payload.clear(),
+        ScheduleSetting::Folder => edit_order(task, |order| (order.folder, order.preferred_folder) = (None, None)),
+        ScheduleSetting::Env => edit_variables(schedule, BTreeMap::clear),
+        ScheduleSetting::Delivery => set_delivery(task, standard.delivery),
+        ScheduleSetting::Retries => reset_retries(task),
+        ScheduleSetting::Backoff => {
+            task.spec.backoff = standard.backoff;
+            task.choose(|chosen| chosen.backoff = None);
+        }
+        ScheduleSetting::BackoffMax => task.choose(|chosen| chosen.backoff_max = None),
+        ScheduleSetting::Jitter => task.choose(|chosen| chosen.jitter = None),
+        ScheduleSetting::Timeout => {
+            task.spec.timeout = standard.timeout;
+            task.choose(|chosen| chosen.timeout = None);
+        }
+        ScheduleSetting::Start => task.plan.start = None,
+        ScheduleSetting::Deadline => task.plan.deadline = None,
+        ScheduleSetting::Priority => task.spec.priority = standard.priority,
+        ScheduleSetting::Needs => task.spec.needs.clear(),
+        ScheduleSetting::Cpus | ScheduleSetting::Memory | ScheduleSetting::Gpus => {
+            task.options.resources.set(setting.as_str(), 0)
+        }
+        ScheduleSetting::OtherResources => {
+            let all = task.options.resources.to_map().into_iter();
+            task.options.resources =
+                all.filter(|(name, _)| matches!(name.as_str(), "cpus" | "memory" | "gpus")).collect();
+        }
+        ScheduleSetting::Limits => task.plan.limits.names.clear(),
+        ScheduleSetting::OnePer => task.plan.limits.one_per = None,
+        ScheduleSetting::SurviveOutage => task.options.survive_outage = Duration::ZERO,
+        ScheduleSetting::Tenant => task.options.tenant = None,
+        ScheduleSetting::Headers => task.options.headers.clear(),
+        ScheduleSetting::Keep => (task.spec.keep, task.options.has_chosen_keep) = (standard.keep, false),
+        ScheduleSetting::OnFailure => schedule.on_failure = None,
+        ScheduleSetting::Other(word) => return Err(unknown("clear", word, ScheduleSetting::WORDS)),
+    }
+    Ok(())
+}
+
+fn set_delivery(task: &mut TaskDefinition, delivery: Delivery) {
+    if std::mem::replace(&mut task.spec.delivery, delivery) != delivery {
+        reset_retries(task);
+    }
+}
+
+fn reset_retries(task: &mut TaskDefinition) {
+    task.spec.retries = if task.spec.delivery == Delivery::AtMostOnce { 0 } else { TaskSpec::new("", "").retries };
+    task.choose(|chosen| chosen.retries = None);
+}
+
+fn edit_variables(schedule: &mut ScheduleDefinition, edit: impl Fn(&mut BTreeMap<String, Word>)) {
+    for task in schedule.on_failure.iter_mut().map(|hook| &mut hook.task).chain([&mut schedule.task]) {
+        edit_order(task, |order| edit(&mut order.env));
+    }
+}
+
+/// Changes the input of a task, if it is a command.
+fn edit_order(task: &mut TaskDefinition, edit: impl FnOnce(&mut Order)) {
+    let Some(mut order) = Order::of_task(&task.spec.kind, &task.spec.payload) else { return };
+    edit(&mut order);
+    task.spec.payload = serde_json::to_vec(&order).expect("an order is plain data").into();
+}
