@@ -120,6 +120,7 @@ impl<A> Request<A> {
             .method(self.method.clone())
             .uri(format!("{origin}{}", self.path))
             .header("x-timeout-ms", share.as_millis().to_string())
+            .header(http::header::USER_AGENT, HeaderValue::from_static("tenure"))
             // Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
             .header(http::header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))
             .body(Full::new(self.body.clone()))

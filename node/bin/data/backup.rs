@@ -91,7 +91,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut target = Target::new(file, output)?;
     let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
-    let (mut decoder, mut description, mut actors) = (Decoder::default(), None, 0);
+    let (mut decoder, mut description, mut actors) = (Decoder::for_copy(), None, 0);
     while let Some(bytes) = download.next().await? {
         decoder.add(&bytes);
         while let Some(piece) = decoder.next_piece().map_err(|error| broken(&download.node, &error))? {
@@ -116,8 +116,12 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-/// Returns the error for a backup that arrived damaged or incomplete.
+/// Returns the error for a backup that arrived damaged, incomplete or in an unknown form.
 fn broken(node: &str, error: &BackupError) -> Diagnostic {
+    if matches!(error, BackupError::Format { .. } | BackupError::Foreign) {
+        return Diagnostic::new(Code::Invalid, format!("cannot check the backup from {node}: {error}"))
+            .hint("nothing was saved; upgrade this program to the release of the cluster");
+    }
     Diagnostic::new(Code::Unreachable, format!("{node} sent an incomplete backup: {error}"))
         .hint("nothing was saved; try again")
 }

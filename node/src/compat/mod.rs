@@ -3,6 +3,7 @@
 pub(crate) mod timekeeper;
 
 use api::diagnostic::{Code, Diagnostic};
+use axum::http::{HeaderMap, header};
 use protocol::replica::Status;
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
@@ -52,4 +53,17 @@ pub(crate) fn lacks_tree(status: &Status) -> bool {
 pub(crate) fn no_tree() -> Diagnostic {
     Diagnostic::new(Code::NoQuorum, "ZooKeeper's clients are not served yet: the cluster version is below 3")
         .hint("upgrade all nodes to release 0.3.0 or later to raise the cluster version")
+}
+
+/// Refuses a backup to a command line before release 0.9.0, which would discard it and advise to try again. Such a program
+/// sends a time limit, but no `User-Agent`.
+pub(crate) fn check_backup_client(headers: &HeaderMap, version: Version) -> Result<(), Diagnostic> {
+    if version < Version::V9 || headers.contains_key(header::USER_AGENT) || !headers.contains_key("x-timeout-ms") {
+        return Ok(());
+    }
+    Err(Diagnostic::new(
+        Code::Invalid,
+        format!("this program is too old to save a backup of cluster version {}", version.0),
+    )
+    .hint("upgrade `tenure` on this machine to release 0.9.0 or later; any other program must send a User-Agent"))
 }

@@ -1,6 +1,6 @@
 //! Reads a backup piece by piece, in whatever portions its bytes arrive.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use protocol::wire;
 use sha2::{Digest, Sha256};
 
@@ -22,6 +22,9 @@ pub struct Decoder {
     /// The number of the next piece.
     next: u32,
     stage: Stage,
+    accepts_later_formats: bool,
+    /// The data format in the head.
+    format: u32,
 }
 
 /// The part of the backup that comes next.
@@ -36,6 +39,13 @@ enum Stage {
 }
 
 impl Decoder {
+    /// Returns a decoder for a caller that only copies the file. It also checks the frames and checksums of a later data
+    /// format, and returns an empty chunk for a piece that only that format has.
+    #[must_use]
+    pub fn for_copy() -> Self {
+        Self { accepts_later_formats: true, ..Self::default() }
+    }
+
     /// Adds the next bytes of the file.
     pub fn add(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
@@ -47,6 +57,16 @@ impl Decoder {
     ///
     /// [`BackupError`] for bytes that are not the next part of a backup.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
+        match self.take_piece() {
+            // The later format may have other frames.
+            Err(_) if self.format > NEWEST_FORMAT && self.stage == Stage::Description => {
+                Err(BackupError::Format { found: self.format, known: NEWEST_FORMAT })
+            }
+            piece => piece,
+        }
+    }
+
+    fn take_piece(&mut self) -> Result<Option<Piece>, BackupError> {
         if self.stage == Stage::Head && !self.read_head()? {
             return Ok(None);
         }
@@ -67,7 +87,11 @@ impl Decoder {
         if found != sum {
             return Err(self.damaged(format!("checksum {found:08x}, expected {sum:08x}")));
         }
-        let piece = wire::decode(&part[HEAD..], PIECE_MAX).map_err(|why| self.damaged(why.to_string()))?;
+        let piece = match wire::decode(&part[HEAD..], PIECE_MAX) {
+            Ok(piece) => piece,
+            Err(_) if self.format > NEWEST_FORMAT => Piece::Chunk(Bytes::new()),
+            Err(why) => return Err(self.damaged(why.to_string())),
+        };
         self.stage = match (self.stage, &piece) {
             (Stage::Description, Piece::Description(_)) | (Stage::Chunks, Piece::Chunk(_)) => Stage::Chunks,
             (Stage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
@@ -116,13 +140,13 @@ impl Decoder {
         }
         let Some(&format) = self.buffer[known..].first_chunk::<4>() else { return Ok(false) };
         let found = u32::from_le_bytes(format);
-        if !(FORMAT..=NEWEST_FORMAT).contains(&found) {
+        if found < FORMAT || (found > NEWEST_FORMAT && !self.accepts_later_formats) {
             return Err(BackupError::Format { found, known: NEWEST_FORMAT });
         }
         let head = self.buffer.split_to(known + 4);
         self.hash.update(&head);
         self.taken += head.len() as u64;
-        self.stage = Stage::Description;
+        (self.stage, self.format) = (Stage::Description, found);
         Ok(true)
     }
 }

@@ -16,6 +16,7 @@
 //!
 //! * No beginning of a backup passes for a whole one, because only the last piece has the hash.
 //! * A backup has the data format of its cluster, like a data folder. So the same releases can read both.
+//! * The frames, the description and the end keep their form, so that an earlier release can save a later backup.
 //! * Arbitrary input causes no panic, and makes the decoder hold at most one piece and the bytes that were just added.
 
 use std::io::{self, Read};

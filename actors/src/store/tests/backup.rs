@@ -82,6 +82,23 @@ fn a_later_format_and_other_files_are_refused() {
 }
 
 #[test]
+fn a_later_format_is_checked_for_a_copy() {
+    let description = Backup::read(&file(&State::default())[..]).unwrap().description;
+    let (mut encoder, first) = Encoder::begin(Version(Version::NEWEST.0 + 1), description);
+    let whole = [first, encoder.chunk(Bytes::from_static(b"unknown records")), encoder.end()].concat();
+    let copy = |changed: Option<usize>| -> Result<u64, BackupError> {
+        let (mut decoder, mut file) = (Decoder::for_copy(), whole.clone());
+        changed.into_iter().for_each(|at| file[at] ^= 1);
+        decoder.add(&file);
+        while decoder.next_piece()?.is_some() {}
+        decoder.finish()
+    };
+    assert_eq!(copy(None).unwrap(), whole.len() as u64);
+    assert!(matches!(copy(Some(16)), Err(BackupError::Format { .. })), "the first frame is unknown");
+    assert!(matches!(copy(Some(whole.len() - 1)), Err(BackupError::Damaged { .. })));
+}
+
+#[test]
 fn no_beginning_of_a_backup_passes_for_a_whole_one() {
     let file = file(&state(Version::FIRST, 2, 10));
     for len in 0..file.len() {

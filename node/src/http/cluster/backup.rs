@@ -38,6 +38,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let place = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
+    crate::compat::check_backup_client(&headers, version)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
     let description = Description {
         cluster: state.node.identity().cluster.clone(),

@@ -38,3 +38,12 @@ async fn a_backup_is_the_whole_state_or_no_backup() {
     assert!(error.is_some_and(|error| error.is_retryable()), "the connection breaks");
     assert!(matches!(Backup::read(&part[..]), Err(BackupError::Incomplete { .. })));
 }
+
+#[tokio::test]
+async fn an_old_command_line_is_told_to_upgrade() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let head = "Host: localhost\r\nX-Timeout-Ms: 5000\r\nConnection: close";
+    let answer = fixture.raw(format!("GET /v1/backup HTTP/1.1\r\n{head}\r\n\r\n")).await;
+    assert!(answer.contains("upgrade `tenure`"), "{answer}");
+}
