@@ -68,7 +68,8 @@ const failing = ({ failures_in_a_row: count = 0 }) =>
 
 /** @type {Record<string, string>} The reasons why a schedule skips a date. */
 const SKIPS = {
-  overlap: "the last task had not ended", missed: "the cluster was down or full", draining: "the kind was draining",
+  overlap: "the last task had not ended", missed: "the cluster was down or full, or its clock jumped",
+  draining: "the kind was draining",
 };
 
 /** @param {{skipped: number, skipped_by?: Record<string, number>}} schedule */

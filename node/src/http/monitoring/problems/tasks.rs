@@ -93,14 +93,14 @@ fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule
     let (why, hint) = match reason {
         SkipReason::Overlap => (
             "its previous task had not ended",
-            "see why that task takes so long, or see `tenure schedule add --overlap`",
+            "see why that task takes so long, or see `tenure schedule set --overlap`",
         ),
         SkipReason::Draining => ("its kind accepted no new tasks", "resume the kind with `tenure kind resume KIND`"),
         SkipReason::InDoubt => (
             "its date was before a restore or a recovery",
             "the lost cluster may have run it; check that before you use `tenure schedule run NAME`",
         ),
-        _ => ("the cluster was down or full", "to make up for it, use `tenure schedule run NAME`"),
+        _ => ("the cluster was down or full, or its clock jumped", "to make up for it, use `tenure schedule run NAME`"),
     };
     let ago = jiff::SignedDuration::from_secs(ago.as_secs().cast_signed());
     let message = format!("the schedule `{}` skipped a run {ago:#} ago, because {why}", name.escape_debug());
