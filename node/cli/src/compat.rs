@@ -21,6 +21,7 @@ pub(crate) struct KnownFields {
     /// See [`knows_places`].
     pub(crate) places: bool,
     pub(crate) short_result: bool,
+    pub(crate) split_log: bool,
 }
 
 impl KnownFields {
@@ -29,6 +30,7 @@ impl KnownFields {
         Ok(Self {
             places: version.is_none_or(|version| version >= Version::V5.0),
             short_result: version.is_some_and(|version| version >= Version::V8.0),
+            split_log: version.is_some_and(|version| version >= Version::V9.0),
         })
     }
 }
@@ -86,6 +88,26 @@ pub(crate) async fn complete<F: Future<Output = Result<(), Diagnostic>>>(
 /// task before, and then it must not be submitted again.
 pub(crate) fn is_given_up(task: &Task) -> bool {
     task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
+}
+
+/// The cause of a command's failure. A stored failure has only its message.
+pub(crate) enum CommandFailure {
+    /// The command has ended by itself.
+    Own,
+    TimedOut,
+    NotStarted,
+    Other,
+}
+
+impl CommandFailure {
+    pub(crate) fn of(task: &Task) -> Self {
+        match task.message.as_deref().unwrap_or_default() {
+            text if text.starts_with("exit code ") || text.starts_with("killed by signal ") => Self::Own,
+            text if text.starts_with("timed out after ") || text.ends_with("ran longer than it may") => Self::TimedOut,
+            text if text.starts_with("cannot start `") => Self::NotStarted,
+            _ => Self::Other,
+        }
+    }
 }
 
 /// Returns the error of a failure from a node before release 0.8.0, which sends only the sentence.

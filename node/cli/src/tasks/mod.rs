@@ -19,6 +19,7 @@ mod mock_node;
 mod options;
 mod outputs;
 pub mod past_tasks;
+pub mod run;
 pub mod schedule;
 mod shown_options;
 mod states;

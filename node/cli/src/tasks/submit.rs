@@ -1,6 +1,7 @@
 //! `tenure submit`: records a task, and waits for its end if asked.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -8,7 +9,7 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task::{CANCEL, GET, SUBMIT};
-use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, Task, TaskState};
+use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
 use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::tasks::once_keys::KeyUse;
@@ -42,13 +43,24 @@ pub struct Args {
     /// Read the input from this file, `-` for stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    submission: Submission,
+    /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
+    /// it has stored a step, or has a --key, because other clients may wait for it, too
+    #[arg(long)]
+    wait: bool,
+}
+
+/// The flags that `submit` and `run` have in common.
+#[derive(Debug, clap::Args)]
+pub(super) struct Submission {
     /// Once key: a second submission with the same key returns the first task; --wait fails if that has another kind
     #[arg(long)]
-    key: Option<String>,
+    pub(super) key: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
     #[command(flatten)]
-    command_options: CommandOptions,
+    pub(super) command_options: CommandOptions,
     #[command(flatten)]
     hook: HookArgs,
     /// Start the task when these tasks are done; it fails if one of them ends without a result
@@ -57,10 +69,22 @@ pub struct Args {
     /// Start the task when these tasks have ended, however they end
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
     after_any: Vec<TaskName>,
-    /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
-    /// it has stored a step, or has a --key, because other clients may wait for it, too
-    #[arg(long)]
-    wait: bool,
+}
+
+impl Submission {
+    /// Returns a task with these settings, to which the command adds the input and the once key.
+    pub(super) async fn settings(&self, kind: &str, cluster: &Cluster) -> Result<NewTask, Diagnostic> {
+        let task = self.options.task()?;
+        let on_failure = self.hook.task_for(&task, &self.command_options)?.map(Box::new);
+        let mut after = Vec::new();
+        for needed in &self.after {
+            after.extend(still_needed(needed, cluster).await?.map(|id| id.to_string()));
+        }
+        for awaited in &self.after_any {
+            after.push(awaited.id(cluster).await?.to_string());
+        }
+        Ok(NewTask { kind: kind.to_owned(), on_failure, after, any_end: !self.after_any.is_empty(), ..task })
+    }
 }
 
 impl Args {
@@ -73,7 +97,7 @@ impl Args {
         if is_literal && self.kind == exec::KIND && self.payload.as_ref().is_some_and(is_program) {
             return Ok(Some(self.payload.iter().chain(&self.arguments).cloned().collect()));
         }
-        if self.command_options != CommandOptions::default() {
+        if self.submission.command_options != CommandOptions::default() {
             return Err(Diagnostic::new(
                 Code::Usage,
                 "--folder and --env need a command, and cannot change the input of a task",
@@ -82,7 +106,7 @@ impl Args {
         }
         let Some(extra) = self.arguments.first() else { return Ok(None) };
         Err(Diagnostic::new(Code::Usage, format!("unexpected argument `{}`: a task has one input", extra.display()))
-            .hint("put the input in quotes, or run a command with `tenure submit exec -- COMMAND`"))
+            .hint("put the input in quotes, or use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`"))
     }
 
     fn read_payload(&self, is_literal: bool) -> Result<Option<Vec<u8>>, Diagnostic> {
@@ -98,24 +122,32 @@ impl Args {
 }
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut settings = new_task(&args)?;
+    let may_be_program = frame.is_last_literal && args.kind != exec::KIND;
+    submit(args, frame).await.map_err(|error| match (error.code, error.hint.clone()) {
+        (Code::UnknownKind, Some(hint)) if may_be_program => error.hint(format!(
+            "for a program, use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`; for a kind, {hint}"
+        )),
+        _ => error,
+    })
+}
+
+async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
-    for needed in &args.after {
-        settings.after.extend(still_needed(needed, &cluster).await?.map(|id| id.to_string()));
-    }
-    for awaited in &args.after_any {
-        settings.after.push(awaited.id(&cluster).await?.to_string());
-    }
+    let settings = args.submission.settings(&args.kind, &cluster).await?;
     let task = if let Some(command) = command {
-        let KnownFields { places, short_result } = KnownFields::of(&cluster).await?;
-        command_task(&exec::Order { short_result, ..args.command_options.order(command, places)? }, &settings)
+        let KnownFields { places, short_result, .. } = KnownFields::of(&cluster).await?;
+        if has_piped_data() && !frame.output.is_quiet() {
+            frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
+        }
+        let order = args.submission.command_options.order(command, places)?;
+        command_task(&exec::Order { short_result, ..order }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
         settings
     };
-    let key = match &args.key {
+    let key = match &args.submission.key {
         Some(key) => key.clone(),
         None if args.wait => return attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
@@ -127,12 +159,10 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(id_of(&recorded)?)], frame).await;
     }
-    // The submission has succeeded, so a failed read is no error.
-    let earlier = if recorded.fresh { None } else { cluster.fetch(GET.at(&recorded.id)).await.ok() };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
-            if args.key.is_none() {
+            if args.submission.key.is_none() {
                 recorded.json.as_object_mut().and_then(|object| object.remove("once_key"));
             }
             frame.output.json(recorded);
@@ -140,7 +170,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    note.into_iter().chain(earlier.and_then(note_if_dead)).for_each(|note| frame.output.note(note));
+    note.into_iter().for_each(|note| frame.output.note(note));
     Ok(Exit::OK)
 }
 
@@ -153,22 +183,14 @@ async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskI
     Ok((!is_past).then_some(id))
 }
 
-/// Returns a note if a once key has led to a dead task.
-fn note_if_dead(Task { id, state, replay, .. }: Task) -> Option<String> {
-    let end = match state {
-        TaskState::Failed => "has failed",
-        TaskState::Lost => "was lost",
-        _ => return None,
-    };
-    let next = match replay {
-        Some(replay) => format!("it was replayed as {replay}"),
-        None => format!("`tenure task replay {id}` runs it again"),
-    };
-    Some(format!("nothing was submitted: {id} has this once key, and {end}; {next}"))
+/// Returns true if stdin is a pipe or a file that has data. Neither waits nor reads.
+fn has_piped_data() -> bool {
+    let stdin = std::io::stdin();
+    !stdin.is_terminal() && rustix::io::ioctl_fionread(stdin).is_ok_and(|bytes| bytes > 0)
 }
 
 /// Returns an error if a once key has led to a task of another kind.
-async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
+pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
     let id = id_of(recorded)?;
     let found = match &recorded.kind {
         Some(kind) => kind.clone(),
@@ -263,7 +285,7 @@ async fn finish(
 
 /// Submits a task. The once key is in the body, because a header can hold little more than ASCII. With the key, a
 /// repeated request cannot create two tasks.
-async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>, Diagnostic> {
+pub(super) async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>, Diagnostic> {
     cluster.fetch(SUBMIT.document().request((), task).repeatable()).await
 }
 
@@ -272,18 +294,8 @@ fn new_key(kind: &str) -> String {
     format!("{kind}#auto-{:032x}", rand::random::<u128>())
 }
 
-fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
+pub(super) fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
     parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
-}
-
-fn new_task(args: &Args) -> Result<NewTask, Diagnostic> {
-    let settings = args.options.task()?;
-    Ok(NewTask {
-        kind: args.kind.clone(),
-        on_failure: args.hook.task_for(&settings, &args.command_options)?.map(Box::new),
-        any_end: !args.after_any.is_empty(),
-        ..settings
-    })
 }
 
 /// Time limit for each request about a task that this program abandons.

@@ -62,6 +62,15 @@ impl CommandOutput {
         (self.cut != Cut::default()).then_some(self.cut)
     }
 
+    /// Returns the position of the part of stderr that the report has, and that part without the note about a cut.
+    pub(crate) fn stderr_end(&self) -> (u64, &[u8]) {
+        let stderr = self.report.stderr.as_slice();
+        match self.cut.stderr_bytes {
+            0 => (0, stderr),
+            offset => (offset, stderr.splitn(2, |byte| *byte == b'\n').nth(1).unwrap_or_default()),
+        }
+    }
+
     /// Returns an error if the worker has dropped the beginning of stdout.
     pub(crate) fn check_whole(&self) -> Result<(), OutputError> {
         if self.cut().is_none_or(|cut| cut.stdout_bytes == 0) {

@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 /// The beginning of a stream, by its length and hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Copied {
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     pub(super) hash: Sha256,
     /// True if the last line has no end.
     pub(crate) is_in_line: bool,
@@ -25,7 +25,7 @@ impl Copied {
         Some(new)
     }
 
-    fn add(&mut self, bytes: &[u8]) {
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
         self.hash.update(bytes);
         self.is_in_line = bytes.last().map_or(self.is_in_line, |last| *last != b'\n');

@@ -122,6 +122,9 @@ impl Outputs {
         let differs = || it.incomplete("a part was printed, and this run has printed other bytes", PRINT_AGAIN);
         let damaged = || it.incomplete("its file is damaged", "run the task again");
         let (file, mut read) = (it.files.of(stream), Copied::default());
+        if file.is_some_and(|file| file.matches(&copied.hash)) {
+            return Ok(());
+        }
         while read.bytes < file.map_or(it.inline(stream).len() as u64, |file| file.bytes) {
             let piece = match file {
                 Some(file) => self.piece(file, request(it, stream, read.bytes, PIECE_MAX)).await?,

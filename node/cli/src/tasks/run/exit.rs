@@ -1,0 +1,37 @@
+//! The exit code for a command that has ended, as a shell or `timeout` would give it.
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::{Task, TaskState};
+use sdk::handler::exec::Report;
+
+use super::printer::Ended;
+use crate::compat::CommandFailure;
+use crate::shell::exit::Exit;
+use crate::shell::output::{Output, or_dash};
+use crate::tasks::outputs::CommandOutput;
+
+/// Returns the exit code. Prints the reason for a failure, unless the command has ended by itself.
+pub(super) fn report(Ended { task, flaw }: &Ended, output: &Output) -> Exit {
+    flaw.iter().for_each(|flaw| output.error(flaw));
+    let (code, exit) = match (&task.state, CommandFailure::of(task)) {
+        (TaskState::Done, _) => return if flaw.is_none() { Exit::OK } else { Exit::FAILED },
+        (TaskState::Failed, CommandFailure::Own) => return status(task),
+        (TaskState::Failed, CommandFailure::TimedOut) => (Code::Timeout, Exit::TIMEOUT),
+        (TaskState::Failed, CommandFailure::NotStarted) => (Code::TaskFailed, NOT_STARTED),
+        _ => (Code::TaskFailed, status(task)),
+    };
+    let Task { id, state, message, .. } = task;
+    // The long form would name the exit code of the error instead of that of the command.
+    output.error_in_one_line(&Diagnostic::new(code, format!("{id} {state}: {}", or_dash(message.as_ref()))));
+    exit
+}
+
+/// Returns the exit code of a command that has not succeeded. It is never 0.
+fn status(task: &Task) -> Exit {
+    let Report { exit_code, signal, .. } = CommandOutput::of(task).report;
+    let code = exit_code.or(signal.map(|signal| signal.saturating_add(128)));
+    code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0).map_or(Exit::FAILED, Exit)
+}
+
+/// The code of a shell for a program that it cannot start.
+const NOT_STARTED: Exit = Exit(126);

@@ -1,0 +1,55 @@
+//! The stdin and the variables of this process, as parts of a command's order.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::types::base64;
+use sdk::handler::exec::Order;
+use sdk::handler::word::Word;
+use serde_json::json;
+
+use crate::shell::output::Output;
+use crate::shell::value::Source;
+
+/// Adds the variables that the order lacks. Those of Tenure hold the token, and describe this client or its attempt.
+pub(super) fn add_variables(order: &mut Order) {
+    for (name, value) in std::env::vars_os() {
+        if let Some(name) = name.to_str().filter(|name| !name.starts_with("TENURE_")) {
+            order.env.entry(name.to_owned()).or_insert(Word(value));
+        }
+    }
+}
+
+/// Adds all of stdin, unless it is a terminal.
+pub(super) async fn add_stdin(order: &mut Order, output: &Output) -> Result<(), Diagnostic> {
+    if std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    let bytes = read_stdin(output).await?;
+    match str::from_utf8(&bytes) {
+        Ok("") => {}
+        Ok(text) if json!(text).to_string().len() <= STDIN_MAX => order.stdin = Some(text.to_owned()),
+        _ => order.stdin_base64 = Some(base64(&bytes)),
+    }
+    Ok(())
+}
+
+async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
+    let mut reading = tokio::task::spawn_blocking(|| Source::Stdin.read_within(STDIN_MAX));
+    let read = match tokio::time::timeout(QUIET, &mut reading).await {
+        Ok(read) => read,
+        Err(_) => {
+            output.note("waiting for the end of stdin; with -n, the command starts without it");
+            reading.await
+        }
+    };
+    let read = read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?;
+    read.map_err(|error| error.hint("let the command read a file that its node has, or leave stdin out with -n"))
+}
+
+/// Maximum length of stdin, in bytes. As base64, it leaves 90 KiB of a task's input for the words and the variables.
+const STDIN_MAX: usize = 700 << 10;
+
+/// Time without the end of stdin after which the user is told.
+const QUIET: Duration = Duration::from_secs(1);

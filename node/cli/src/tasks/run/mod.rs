@@ -1,0 +1,174 @@
+//! `tenure run`: runs one command in the cluster as if it ran here, with its stdin, its output and its exit code.
+//!
+//! # Invariants
+//!
+//! * The task ends with this program, unless it has a once key. It is submitted once.
+//! * Signals and `--timeout` take effect even while a slow reader blocks the output.
+
+mod exit;
+mod input;
+mod printer;
+
+use std::ffi::OsString;
+use std::pin::pin;
+use std::time::Duration;
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::parse;
+use api::tasks::task::CANCEL;
+use api::types::{CancelTask, NewTask};
+use protocol::TaskId;
+use sdk::handler::exec::{self, Order};
+use sdk::tasks::once_keys::KeyUse;
+
+use self::printer::{Printer, Printing};
+use crate::compat::KnownFields;
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Output;
+use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
+use crate::tasks::attached::Presence;
+use crate::tasks::options::command_task;
+use crate::tasks::submit::{self, Submission};
+use crate::tasks::task_logs::Reader;
+
+/// Flags of `run`.
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("retries", |flag| flag.help("Number of retries after failed attempts [default: 0]")),
+    mut_arg("key", |flag| flag.help("Once key: a second run with the same key shows the first one; Ctrl-C does not cancel it"))
+)]
+pub struct Args {
+    /// Do not read stdin; otherwise a pipe or a file is read to its end before the command starts
+    #[arg(short, long)]
+    no_stdin: bool,
+    /// Pass on all your variables except those that begin with TENURE_; the cluster stores them, also secrets
+    #[arg(long)]
+    export_all: bool,
+    #[command(flatten)]
+    submission: Submission,
+    /// The program and its arguments; no shell reads them
+    #[arg(required = true, trailing_var_arg = true)]
+    command: Vec<OsString>,
+}
+
+impl Args {
+    /// Returns the task, and true if its output can be read while it runs.
+    async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
+        let settings = self.submission.settings(exec::KIND, cluster).await?;
+        let KnownFields { places, short_result, split_log } = KnownFields::of(cluster).await?;
+        let order = self.submission.command_options.order(self.command.clone(), places)?;
+        let mut order = Order { short_result, split_log, ..order };
+        if self.export_all {
+            input::add_variables(&mut order);
+        }
+        if !self.no_stdin {
+            input::add_stdin(&mut order, output).await?;
+        }
+        Ok((command_task(&order, &NewTask { retries: settings.retries.or(Some(0)), ..settings }), split_log))
+    }
+}
+
+/// Runs a command, and returns its exit code.
+pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+    // `--timeout` limits the whole run, and no single request.
+    let mut expiry = pin!(expired(frame.timeout));
+    let frame = &Frame { timeout: None, ..frame.clone() };
+    let (cluster, output) = (frame.cluster()?, &frame.output);
+    let (task, is_live) = tokio::select! {
+        task = args.task(&cluster, output) => task?,
+        error = &mut expiry => return Err(error),
+    };
+    let key = args.submission.key;
+    let presence = Presence::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
+    let may_repeat = task.retries != Some(0);
+    // A signal waits for the submission, because the cancellation needs the id.
+    let mut interrupts = Interrupts::listen();
+    exit_if_insisted();
+    let (id, is_fresh) = match record(task, key.clone(), &presence, &cluster, output).await {
+        Ok(recorded) => recorded,
+        Err(error) => {
+            presence.end().await;
+            return Err(error);
+        }
+    };
+    let mut printing = Printer { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
+    let result = tokio::select! {
+        biased;
+        printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
+            Ok(ended) => {
+                presence.end().await;
+                return Ok(exit::report(&ended, output));
+            }
+            Err(exit) => Ok(exit),
+        },
+        exit = interrupts.next() => Ok(exit),
+        exit = unread() => Ok(exit),
+        error = expiry => Err(error),
+    };
+    if key.is_some() {
+        output.note(format!("{id} is not cancelled, because it has a --key; `tenure cancel {id}` cancels it"));
+        return result;
+    }
+    let insisted = async {
+        interrupts.skip_repeats().await;
+        interrupts.next().await
+    };
+    tokio::select! {
+        () = stop(id, printing, cluster, output) => presence.end().await,
+        _ = insisted => {}
+    }
+    result
+}
+
+/// Submits the task. Returns its id, and true unless the once key has led to an earlier task.
+async fn record(
+    task: NewTask,
+    key: Option<String>,
+    presence: &Presence,
+    cluster: &Cluster,
+    output: &Output,
+) -> Result<(TaskId, bool), Diagnostic> {
+    let is_attached = key.is_none();
+    let key = match key {
+        Some(key) => key,
+        None => presence.prefix().await?,
+    };
+    let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
+    submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded, cluster).await?;
+    recorded.note.iter().for_each(|note| output.note(note));
+    Ok((submit::id_of(&recorded)?, is_attached || recorded.fresh))
+}
+
+/// Cancels the task, and waits until its command has stopped and its last output is printed.
+async fn stop(id: TaskId, printing: Printing, cluster: Cluster, output: &Output) {
+    let reason = CancelTask { reason: "`tenure run` stopped waiting for it".to_owned() };
+    let attempts = match cluster.call(CANCEL, &id, &reason).await {
+        Ok(task) if task.attempts > 0 => task.attempts,
+        Err(error) if error.code != Code::Ended => {
+            return output.warning(&format!("{id} may run for another minute: {}", error.message));
+        }
+        _ => return,
+    };
+    let stopped = async {
+        // A log ends with its command. No output is sent from beyond its end.
+        let reader = Reader::quiet(cluster, id);
+        let mut log = reader.log(attempts, u64::MAX).until_end();
+        while let Ok(Some(_)) = log.next().await {}
+        if !printing.is_terminated() {
+            let _ = printing.await;
+        }
+    };
+    let _ = tokio::time::timeout(STOP_MAX, stopped).await;
+}
+
+/// Waits until `--timeout` has expired, and returns the error for that.
+async fn expired(timeout: Option<Duration>) -> Diagnostic {
+    let Some(timeout) = timeout else { return std::future::pending().await };
+    tokio::time::sleep(timeout).await;
+    Diagnostic::new(Code::Timeout, format!("the command was not done within {}", parse::duration_text(timeout)))
+}
+
+/// Time for which the stop of a cancelled command is awaited. Its node kills it after two seconds.
+const STOP_MAX: Duration = Duration::from_secs(10);

@@ -1,0 +1,196 @@
+//! The output of a command: from the logs of its streams while it runs, and the rest from its result.
+//!
+//! # Invariants
+//!
+//! * Stdout gets each byte of an attempt once and in order. After a gap in the log, only the result continues it.
+//! * The printed stdout of the last attempt is compared with its result. So an error of a log needs no report.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::task::EXPLAIN;
+use api::types::{ReasonCode, Task, TaskState};
+use futures_util::FutureExt as _;
+use protocol::TaskId;
+use sdk::handler::exec::Cut;
+use sdk::handler::outputs::Stream;
+use tokio::sync::oneshot;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::shell::output::Format;
+use crate::tasks::outputs::{CommandOutput, Copied, Outputs};
+use crate::tasks::task_logs::{Log, Part, Reader};
+use crate::tasks::{cut, task};
+
+/// A printer of the output of one task.
+pub(super) struct Printer {
+    pub(super) id: TaskId,
+    /// False if the task is older than this program, so that its earlier attempts are left out.
+    pub(super) is_fresh: bool,
+    /// True if the cluster can keep the streams apart.
+    pub(super) is_live: bool,
+    /// True if the user has asked for retries, and expects the output of several attempts.
+    pub(super) may_repeat: bool,
+    pub(super) frame: Frame,
+}
+
+/// The result of a printer. An exit code stands for an error that is reported, after which the task may still run.
+pub(super) type Printing = oneshot::Receiver<Result<Ended, Exit>>;
+
+/// A task that has ended, and whose output is printed.
+pub(super) struct Ended {
+    pub(super) task: Task,
+    /// The reason why stdout is not exactly that of the command.
+    pub(super) flaw: Option<Diagnostic>,
+}
+
+/// The printed part of the output of one attempt.
+#[derive(Default)]
+struct Progress {
+    attempt: u32,
+    stdout: Copied,
+    stderr_bytes: u64,
+    /// True if stdout has output of an earlier attempt, too.
+    has_earlier: bool,
+}
+
+impl Printer {
+    /// Prints on a thread of its own, because a write blocks for as long as the reader likes.
+    pub(super) fn start(self) -> Printing {
+        let (done, printing) = oneshot::channel();
+        std::thread::spawn(move || {
+            let printed = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(self.print()),
+                Err(error) => {
+                    Err(self.fail(&Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}"))))
+                }
+            };
+            // The caller may have stopped waiting.
+            let _ = done.send(printed);
+        });
+        printing
+    }
+
+    async fn print(&self) -> Result<Ended, Exit> {
+        let (cluster, output) = (self.frame.cluster().map_err(|error| self.fail(&error))?, &self.frame.output);
+        let is_raw = matches!(output.format(), Format::Table | Format::Wide);
+        let end = async {
+            let mut wait_state = task::WaitState { begin: Instant::now(), has_answered: true };
+            tokio::select! {
+                end = task::end_of(self.id, &mut wait_state, &self.frame) => end.map_err(|error| self.fail(&error)),
+                never = self.explain_wait(&cluster) => match never {},
+            }
+        };
+        let live = async { if is_raw && self.is_live { self.follow(&cluster).await } else { Ok(Progress::default()) } };
+        let (task, progress) = tokio::try_join!(end, live)?;
+        let flaw = if is_raw {
+            self.print_rest(&task, progress, cluster.clone()).await.err()
+        } else {
+            task::show(&task, None, &[], output);
+            None
+        };
+        Ok(Ended { task: task.into_answer(), flaw })
+    }
+
+    /// Says once why the task has not begun.
+    async fn explain_wait(&self, cluster: &Cluster) -> Infallible {
+        tokio::time::sleep(QUIET).await;
+        if let Ok(explained) = cluster.fetch(EXPLAIN.at(&self.id)).await
+            && explained.explanation.state == TaskState::Pending
+            && let Some(reason) = explained.explanation.reasons.first()
+            && reason.code != ReasonCode::Soon
+        {
+            self.frame.output.note(format!("{} waits: {}", self.id, reason.text));
+        }
+        std::future::pending().await
+    }
+
+    /// Prints the logs of all attempts, as far as they can be read.
+    async fn follow(&self, cluster: &Cluster) -> Result<Progress, Exit> {
+        let (reader, mut progress) = (Reader::quiet(cluster.clone(), self.id), Progress::default());
+        let known = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
+        let mut attempt = known.map_or(1, |task| task.attempts.max(1));
+        while reader.begins(attempt).await == Ok(true) {
+            self.move_to(attempt, &mut progress);
+            let [stdout, stderr] =
+                [Stream::Stdout, Stream::Stderr].map(|stream| reader.log(attempt, 0).only(stream).until_end());
+            let stdout = self.follow_stdout(stdout, &mut progress.stdout);
+            let stderr = self.follow_stderr(stderr, &mut progress.stderr_bytes);
+            tokio::try_join!(stdout, stderr.map(Ok::<(), Exit>))?;
+            attempt += 1;
+        }
+        Ok(progress)
+    }
+
+    async fn follow_stdout(&self, mut log: Log<'_>, copied: &mut Copied) -> Result<(), Exit> {
+        let output = &self.frame.output;
+        while let Ok(Some(Part { gap: 0, bytes, .. })) = log.next().await {
+            output.try_bytes(&bytes).map_err(|error| output.unwritten(&error))?;
+            copied.add(&bytes);
+        }
+        Ok(())
+    }
+
+    async fn follow_stderr(&self, mut log: Log<'_>, position: &mut u64) {
+        while let Ok(Some(Part { offset, bytes, .. })) = log.next().await {
+            self.print_stderr(offset, &bytes, position);
+        }
+    }
+
+    /// Prints what follows `position` in a part of stderr that begins at `offset`.
+    fn print_stderr(&self, offset: u64, bytes: &[u8], position: &mut u64) {
+        let end = offset + bytes.len() as u64;
+        if bytes.is_empty() || end <= *position {
+            return;
+        }
+        if offset > *position {
+            self.frame.output.warning(&format!("{} bytes of stderr are missing here", offset - *position));
+        }
+        self.frame.output.complaints(&bytes[(*position).saturating_sub(offset) as usize..]);
+        *position = end;
+    }
+
+    /// Prints the output that only the result has. Returns an error unless stdout is then exactly that of the command.
+    async fn print_rest(&self, task: &Task, mut progress: Progress, cluster: Cluster) -> Result<(), Diagnostic> {
+        if task.output.as_ref().is_none_or(String::is_empty) {
+            return Ok(());
+        }
+        let (id, result, output) = (self.id, CommandOutput::of(task), &self.frame.output);
+        self.move_to(task.attempts, &mut progress);
+        let fetched = Outputs::new(cluster, output, None).print_stdout(&result, &mut progress.stdout).await;
+        let (offset, bytes) = result.stderr_end();
+        self.print_stderr(offset, bytes, &mut progress.stderr_bytes);
+        let mut lacking = result.cut().unwrap_or_default();
+        lacking.stderr_bytes = 0;
+        cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);
+        result.check_whole().and(fetched)?;
+        if progress.has_earlier && !self.may_repeat && !output.has_terminal() {
+            let why = format!("stdout also has the output of an attempt of {id} that was interrupted");
+            return Err(Diagnostic::new(Code::TaskFailed, why)
+                .hint(format!("`tenure task wait {id}` prints only that of the last one")));
+        }
+        Ok(())
+    }
+
+    fn move_to(&self, attempt: u32, progress: &mut Progress) {
+        if attempt == progress.attempt {
+            return;
+        }
+        if progress.attempt > 0 {
+            self.frame.output.note(format!("{}#{attempt} begins", self.id));
+        }
+        let has_earlier = progress.has_earlier || progress.stdout.bytes > 0;
+        *progress = Progress { attempt, has_earlier, ..Progress::default() };
+    }
+
+    fn fail(&self, error: &Diagnostic) -> Exit {
+        self.frame.output.error(error);
+        error.code.into()
+    }
+}
+
+/// Time without an attempt after which the user is told why.
+const QUIET: Duration = Duration::from_secs(2);
