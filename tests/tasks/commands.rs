@@ -1,5 +1,7 @@
 //! Tests of the processes of commands: how they start, and that they end with their node.
 
+mod run;
+
 use std::fs;
 
 use api::types::{NewTask, TaskState};

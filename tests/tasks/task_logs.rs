@@ -4,7 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use crate::command_line::{ask, err, out};
-use crate::support::{Running, TestCluster, command, shell};
+use crate::support::{Running, TestCluster, command, shell, tenure};
 
 /// Starts a command whose stdout goes to a file.
 fn start(nodes: &[String], args: &[&str], file: &Path) -> Running {
@@ -56,6 +56,48 @@ fn a_command_may_write_more_than_a_result_holds() {
         let said = err(&ask(&cluster, args));
         assert!(said.contains("bytes of stdout are missing") && said.contains("prints the whole output"), "{said}");
     }
+}
+
+#[test]
+fn the_last_lines_are_read_at_any_node_and_followed() {
+    let cluster = TestCluster::start();
+    let (nodes, file) = (cluster.processes.https(), cluster.processes.folder().join("followed"));
+    let script = format!("seq 100000; until [ -s '{}' ]; do sleep 0.05; done; printf end", file.display());
+    let task = cluster.submit_script(&script);
+    let tail = |node: &str, lines: &str| {
+        tenure(&["--node", node, "task", "logs", &task, "-n", lines], cluster.processes.folder())
+    };
+    cluster.until("all lines are there", || tail(&nodes[0], "1").stdout == b"100000\n");
+    for (node, lines) in nodes.iter().cycle().zip([2, 50_000, 100_000, 0, 200_000]) {
+        let expected: String = ((100_001_i32 - lines).max(1)..=100_000).map(|number| format!("{number}\n")).collect();
+        let printed = tail(node, &lines.to_string());
+        assert!(printed.status.success() && printed.stdout == expected.as_bytes(), "{lines}: {}", err(&printed));
+    }
+    assert_eq!(start(&nodes, &["task", "logs", &task, "-f", "--tail", "1"], &file).code(), Some(0));
+    assert_eq!(text(&file), "100000\nend");
+    assert_eq!(out(&tail(&nodes[0], "1")), "end");
+}
+
+#[test]
+fn a_log_is_found_by_its_job_or_its_schedule() {
+    let cluster = TestCluster::of_any_size();
+    let (nodes, folder) = (cluster.processes.https().join(","), cluster.processes.folder());
+    let run = |line: &str| ask(&cluster, &Vec::from_iter(line.split(' ')));
+    // `expr 0` fails.
+    for (job, lines, expected, note) in [("bad", "5\n0\n7\n", "0", "first failed"), ("good", "5\n6\n", "6", "last")] {
+        std::fs::write(folder.join(job), lines).unwrap();
+        let mut map = command(&["--node", &nodes, "map", "--job", job, "--retries", "0", "--", "expr", "{}"], folder);
+        map.stdin(File::open(folder.join(job)).unwrap()).output().unwrap();
+        let logs = run(&format!("task logs --job {job}"));
+        assert!(out(&logs) == expected && err(&logs).contains(note), "{logs:?}");
+    }
+    assert_eq!(out(&run("task logs --job bad --number 3")), "7");
+    assert_eq!(run("task logs --job bad --number 4").status.code(), Some(5));
+
+    assert!(run("schedule add daily --every 24h -- echo ran").status.success());
+    assert!(err(&run("task logs --schedule daily")).contains("has not run yet"));
+    assert!(run("schedule run daily").status.success());
+    assert_eq!(out(&run("task logs -f --schedule daily")), "ran");
 }
 
 #[test]

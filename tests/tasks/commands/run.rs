@@ -1,0 +1,144 @@
+//! Tests of `tenure run`.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::process::{Command, Output, Stdio};
+
+use api::types::TaskState;
+use nix::sys::signal::Signal;
+
+use crate::command_line::{ask, err, out};
+use crate::support::{Running, TestCluster, command};
+
+/// Returns `tenure run` for a script in the folder of the cluster. It asks the first node.
+fn run(cluster: &TestCluster, flags: &[&str], script: &str) -> Command {
+    let (nodes, folder) = (cluster.processes.https(), cluster.processes.folder());
+    let mut run = command(&["--node", nodes[0].as_str(), "run"], folder);
+    run.args(flags).args(["sh", "-c", script]).current_dir(folder).stdin(Stdio::null());
+    run
+}
+
+/// Starts a command that prints into the files `out` and `err`.
+fn start(cluster: &TestCluster, mut run: Command) -> Running {
+    let file = |name: &str| File::create(cluster.processes.folder().join(name)).unwrap();
+    Running(run.stdout(file("out")).stderr(file("err")).spawn().unwrap())
+}
+
+fn text(cluster: &TestCluster, name: &str) -> String {
+    fs::read_to_string(cluster.processes.folder().join(name)).unwrap_or_default()
+}
+
+fn fed(cluster: &TestCluster, mut command: Command, input: &[u8]) -> Output {
+    let file = cluster.processes.folder().join("input");
+    fs::write(&file, input).unwrap();
+    command.stdin(File::open(file).unwrap()).output().unwrap()
+}
+
+#[test]
+fn a_run_exits_as_its_command_does() {
+    let cluster = TestCluster::of_any_size();
+    for (script, code, stdout, stderr) in [
+        ("printf a; printf b >&2", 0, "a", "b"),
+        ("echo once; echo timed out >&2; exit 3", 3, "once\n", "timed out\n"),
+        ("kill -9 $$", 137, "", ""),
+    ] {
+        let ran = run(&cluster, &["-q"], script).output().unwrap();
+        assert_eq!(
+            (ran.status.code(), &ran.stdout[..], &ran.stderr[..]),
+            (Some(code), stdout.as_bytes(), stderr.as_bytes())
+        );
+    }
+    for (line, code, said) in [
+        ("run no-such-program", 127, "No such file"),
+        ("run /dev/null", 126, "Permission denied"),
+        ("run --folder /no/such/folder true", 1, "cannot be used"),
+        ("run --retries 1 --backoff 1ms false", 1, "#2 begins"),
+        ("run --attempt-timeout 200ms sleep 600", 124, "failed: "),
+        ("run --timeout 500ms sleep 600", 124, "not done within 500ms"),
+        ("submit -- echo hi", 2, "`tenure run -- COMMAND`"),
+    ] {
+        let ran = ask(&cluster, &Vec::from_iter(line.split(' ')));
+        assert!(ran.status.code() == Some(code) && err(&ran).contains(said), "{line}: {ran:?}");
+    }
+    assert_eq!(out(&ask(&cluster, &["task", "ls", "--state", "waiting,running", "-o", "name"])), "");
+}
+
+#[test]
+fn a_run_passes_on_stdin_and_the_chosen_variables() {
+    let cluster = TestCluster::of_any_size();
+    let cat = |flags: &[&str], input: &[u8]| fed(&cluster, run(&cluster, flags, "cat"), input);
+    for input in [b"text\r\n".to_vec(), Vec::from_iter(0..=u8::MAX), vec![b'\n'; 700 << 10]] {
+        assert!(cat(&[], &input).stdout == input, "{} bytes", input.len());
+    }
+    let large = vec![0_u8; 1 << 20];
+    assert!(err(&cat(&[], &large)).contains("larger than 716800 bytes"));
+    assert!(cat(&["-n"], &large).status.success());
+
+    let mut echo = run(&cluster, &["--export-all", "--env", "B=flag"], "echo $A,$B,$TENURE_C");
+    assert_eq!(out(&echo.envs([("A", "a"), ("B", "b"), ("TENURE_C", "c")]).output().unwrap()), "a,flag,");
+
+    let nodes = cluster.processes.https().join(",");
+    let submit = command(&["--node", &nodes, "submit", "exec", "--", "cat"], cluster.processes.folder());
+    assert!(err(&fed(&cluster, submit, b"ignored")).contains("does not get the data on stdin"));
+}
+
+#[test]
+fn the_streams_come_live_from_another_node_and_a_signal_awaits_the_stop() {
+    let cluster = TestCluster::start();
+    assert!(ask(&cluster, &["worker", "drain", cluster.processes.label(0)]).status.success());
+    let script = "trap 'echo stopped; exit' TERM; sleep 600 & echo begins; printf $TENURE_TASK >&2; wait";
+    for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
+        let mut running = start(&cluster, run(&cluster, &["-q"], script));
+        cluster
+            .until("both streams arrive", || text(&cluster, "out") == "begins\n" && !text(&cluster, "err").is_empty());
+        let task = text(&cluster, "err");
+        running.signal(signal);
+        assert_eq!((running.code(), text(&cluster, "out").as_str()), (Some(code), "begins\nstopped\n"));
+        assert_eq!(cluster.task(&task).state, TaskState::Cancelled);
+    }
+}
+
+#[test]
+fn a_closed_pipe_cancels_the_command() {
+    let cluster = TestCluster::of_any_size();
+    let mut command = run(&cluster, &[], "printf $TENURE_TASK > id; seq 100000; exec sleep 600");
+    let mut running = Running(command.stdout(Stdio::piped()).spawn().unwrap());
+    running.0.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    assert_eq!(running.code(), Some(141));
+    assert_eq!(cluster.task(&text(&cluster, "id")).state, TaskState::Cancelled);
+}
+
+#[test]
+fn a_run_says_what_it_waits_for() {
+    let cluster = TestCluster::of_any_size();
+    let mut command = run(&cluster, &["--in", "1h"], "true");
+    command.stdin(Stdio::piped());
+    let mut running = start(&cluster, command);
+    cluster.until("it names the flag", || text(&cluster, "err").contains("with -n"));
+    running.0.stdin = None;
+    cluster.until("it names the reason", || text(&cluster, "err").contains("waits: it starts in"));
+    running.signal(Signal::SIGINT);
+    assert_eq!(running.code(), Some(130));
+}
+
+#[test]
+fn the_result_completes_a_stdout_that_the_log_has_lost() {
+    let cluster = TestCluster::with(|settings| (settings.nodes, settings.flags) = (1, vec!["--task-log=1KiB".into()]));
+    let script = "echo 0; until [ -s out ]; do sleep 0.01; done; seq 200000; echo end >&2";
+    assert_eq!(start(&cluster, run(&cluster, &["-q"], script)).code(), Some(0));
+    let expected: String = (0..=200_000).map(|number| format!("{number}\n")).collect();
+    assert!(text(&cluster, "out") == expected && text(&cluster, "err") == "end\n", "{}", text(&cluster, "err"));
+}
+
+#[test]
+fn a_stdout_with_parts_of_two_attempts_is_no_success() {
+    let mut cluster = TestCluster::start();
+    assert!(ask(&cluster, &["worker", "drain", cluster.processes.label(0)]).status.success());
+    let script = "[ -s out ] || { printf $TENURE_TASK; exec sleep 600; }";
+    let mut running = start(&cluster, run(&cluster, &[], script));
+    cluster.until("the first attempt prints", || !text(&cluster, "out").is_empty());
+    let worker = cluster.worker_of(&text(&cluster, "out"));
+    cluster.processes.kill(worker);
+    assert_eq!(running.code(), Some(1));
+    assert!(text(&cluster, "err").contains("that was interrupted"), "{}", text(&cluster, "err"));
+}
