@@ -20,6 +20,8 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/options.rs", &["submit", "map", "schedule add", "schedule import"]),
     ("node/cli/src/tasks/map", &["map"]),
     ("node/cli/src/cluster/fleet.rs", &["members", "worker ls"]),
+    ("node/cli/src/tasks/run", &["run"]),
+    ("node/cli/src/tasks/task_logs", &["task logs"]),
     ("node/cli/src/tasks/submit.rs", &["submit"]),
     ("node/cli/src/tasks/steps/script", &["step"]),
     ("node/cli/src/tasks/past_tasks.rs", &["task history"]),
