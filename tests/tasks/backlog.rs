@@ -19,6 +19,11 @@ fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
         assert!(err(&refused).contains(said), "{}", err(&refused));
     }
 
+    assert!(out(&ask(&cluster, &["quota", "--prefix", "photos/", "0"])).contains("prefix photos/"));
+    assert_eq!(ask(&cluster, &["kv", "put", "photos/a", "1"]).status.code(), Some(6));
+    assert!(!out(&ask(&cluster, &["quota", "--prefix", "photos/", "--clear"])).contains("photos/"));
+    assert!(ask(&cluster, &["kv", "put", "photos/a", "1"]).status.success());
+
     // No node runs tasks of this kind.
     let submit = || out(&ask(&cluster, &["submit", "later", "--queue"]));
     let tasks = [(); 4].map(|()| submit());

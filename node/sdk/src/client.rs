@@ -24,8 +24,8 @@ use futures_util::future::BoxFuture;
 use protocol::client::{Consistency, Work};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, ClientEnd, NodeView, OpenSession, Operation, Query, RightId, RightLine, Room, SessionView, Summary,
-    TaskView, UnexpectedAnswer,
+    Answer, ClientEnd, NodeView, OpenSession, Operation, PrefixQuota, Query, RightId, RightLine, Room, SessionView,
+    Summary, TaskView, UnexpectedAnswer,
 };
 use protocol::version::Version;
 use protocol::{NodeId, Profile, SessionId, TaskId};
@@ -208,6 +208,25 @@ impl Client {
     /// cluster; see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
         Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
+    }
+
+    /// Lists the prefixes that have a quota of their own, and how much of it is taken.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn prefix_quotas(&self) -> Result<Vec<PrefixQuota>, Error> {
+        Ok(self.read_if_known::<Vec<PrefixQuota>>(Query::PrefixQuotas).await?.unwrap_or_default())
+    }
+
+    /// Limits the bytes of the tasks, jobs and keys whose names begin with a prefix. `None` clears the limit.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the prefix is empty or overlaps another one with a quota, if 256 have one already, or
+    /// before cluster version 9; see [`Error`].
+    pub async fn set_prefix_quota(&self, prefix: impl Into<String>, bytes: Option<u64>) -> Result<(), Error> {
+        Ok(self.write(Operation::SetPrefixQuota { prefix: prefix.into(), bytes }).await?.try_into()?)
     }
 
     /// Returns a report about an error of this client, for users. If a submission failed with [`Error::Busy`] because

@@ -311,7 +311,9 @@ impl From<Refused> for Error {
             Refused::NotHeld { current } => Self::NotHeld { current },
             Refused::Coded(refusal) => match JobRefusal::of(&refusal) {
                 Some(refusal) => Self::Job(refusal),
-                None if refusal.code == RefusalCode::JOB_QUOTA => Self::Quota(in_words(&refusal)),
+                None if matches!(refusal.code, RefusalCode::JOB_QUOTA | RefusalCode::PREFIX_QUOTA) => {
+                    Self::Quota(in_words(&refusal))
+                }
                 None if refusal.code == RefusalCode::SCHEDULE_CHANGED => Self::Conflict { current: Revision(0) },
                 None if refusal.code == RefusalCode::REPLAYED_FOREIGN => Self::Denied(in_words(&refusal)),
                 None => StepRefusal::of(&refusal).map_or_else(|| Self::Invalid(in_words(&refusal)), Self::Step),

@@ -1,12 +1,14 @@
 //! The words for the codes with which the cluster refuses requests.
 
+use api::parse::memory_text;
+use api::text::quoted;
 use protocol::TaskId;
 use protocol::state::bounds::{
-    MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_STEP_NAME, MAX_TREE_LEVELS, MAX_WAIT, QUOTAS,
+    MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_PREFIX_QUOTAS, MAX_STEP_NAME, MAX_TREE_LEVELS, MAX_WAIT, QUOTAS,
 };
 use protocol::state::{Refusal, RefusalCode, Resources};
 
-pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refusal) -> String {
+pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, prefix, .. }: &Refusal) -> String {
     match *code {
         RefusalCode::UNKNOWN_FIELD => {
             format!("the cluster does not know field {field} of the request; upgrade its nodes")
@@ -51,6 +53,12 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
         RefusalCode::JOB_QUOTA => {
             let mib = quota.div_ceil(1 << 20);
             format!("the job needs a quota of at least {mib} MiB; use `tenure quota {mib}MiB`, or remove other jobs")
+        }
+        RefusalCode::PREFIX_QUOTA => full_prefix(refusal),
+        RefusalCode::PREFIX_SETTING => "a prefix cannot be empty, and its quota must be at most 1 TiB".into(),
+        RefusalCode::MANY_PREFIXES => format!("at most {MAX_PREFIX_QUOTAS} prefixes can have a quota"),
+        RefusalCode::NESTED_PREFIX => {
+            format!("`{}` has a quota, and one such prefix cannot begin with another", prefix.escape_debug())
         }
         RefusalCode::JOB_SETTING => {
             "a job's limits of running tasks and of failures must be at least 1, and its `keep` at most 30 days".into()
@@ -117,5 +125,19 @@ pub(crate) fn in_words(Refusal { code, field, number, quota, method, .. }: &Refu
             format!("the once key belongs to the method `{method}` of this actor; give each method its own key")
         }
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
+    }
+}
+
+/// Returns the words for a request beyond the quota of a prefix. Clients wait for room if "the cluster is full"
+/// ([`api::compat::is_cluster_full`]), so a request that can never fit gets other words.
+fn full_prefix(Refusal { prefix, prefix_quota, quota, number, .. }: &Refusal) -> String {
+    let limit = format!("the prefix `{}`, whose quota is {}", prefix.escape_debug(), memory_text(*prefix_quota));
+    let raise = format!("`tenure quota --prefix {} {}MiB`", quoted(prefix), quota.div_ceil(1 << 20));
+    if number > prefix_quota {
+        format!("the request is too large for {limit}; split it, or use {raise}")
+    } else {
+        format!(
+            "the cluster is full for {limit}; remove its jobs or keys, keep its tasks for less time, or use {raise}"
+        )
     }
 }

@@ -10,7 +10,7 @@ use protocol::{NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::Body;
+use crate::endpoint::{Body, Name};
 use crate::request::Raw;
 use crate::types::Schema;
 
@@ -41,6 +41,12 @@ endpoints! {
 
     /// Set the quota.
     SET_QUOTA: Endpoint<(), Body<NewQuota>, Quota> = PUT "/v1/quota", "setQuota", repeatable;
+
+    /// Set the quota of a prefix.
+    SET_PREFIX_QUOTA: Endpoint<Name, Body<NewQuota>, Quota> = PUT "/v1/quota/{prefix}", "setPrefixQuota", repeatable;
+
+    /// Clear the quota of a prefix.
+    CLEAR_PREFIX_QUOTA: Endpoint<Name, (), Quota> = DELETE "/v1/quota/{prefix}", "clearPrefixQuota", repeatable;
 
     /// Read all data after one log entry.
     BACKUP: Endpoint<(), (), Raw> = GET "/v1/backup", "saveBackup" {
@@ -390,14 +396,30 @@ pub struct Quota {
     pub steps_bytes: u64,
     /// The largest size of these steps. It may exceed the quota, and is 0 before cluster version 8.
     pub steps_max_bytes: u64,
+    /// The prefixes with a quota of their own. A token with a prefix sees those that bind it.
+    pub prefixes: Vec<PrefixQuota>,
 }
 
-/// The body of `PUT /v1/quota`.
+/// The quota of the tasks, jobs and keys whose names begin with a prefix.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct PrefixQuota {
+    /// The prefix.
+    pub prefix: String,
+    /// Its quota.
+    pub quota_bytes: u64,
+    /// The part that is taken. Accepted work may exceed the quota.
+    pub taken_bytes: u64,
+}
+
+/// The body of `PUT /v1/quota` and `PUT /v1/quota/{prefix}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewQuota {
-    /// The new quota, from 64 MiB to 1 TiB.
+    /// The new quota, at most 1 TiB. That of the cluster is at least 64 MiB.
     pub quota_bytes: u64,
 }
 
@@ -461,7 +483,14 @@ impl From<Room> for Quota {
             backlog_max_bytes: room.backlog_limit,
             steps_bytes: 0,
             steps_max_bytes: 0,
+            prefixes: Vec::new(),
         }
+    }
+}
+
+impl From<state::PrefixQuota> for PrefixQuota {
+    fn from(view: state::PrefixQuota) -> Self {
+        Self { prefix: view.prefix, quota_bytes: view.quota, taken_bytes: view.taken }
     }
 }
 

@@ -290,6 +290,7 @@ fn path_parameter(path: &str, name: &str) -> Value {
         ("kind", Some("actors" | "dead-letters")) => (Form::Text, "The kind of actor."),
         ("key", _) => (Form::Text, "The key. It may contain slashes."),
         ("kind", _) => (Form::Text, "The kind of task."),
+        ("prefix", _) => (Form::Text, "The beginning of the names. A slash in it is written as `%2F`."),
         ("node", _) => (Form::Text, "The name or the id of a node."),
         _ => (Form::Text, "The name."),
     };

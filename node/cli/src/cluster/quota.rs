@@ -1,9 +1,11 @@
-//! `tenure quota`: shows or sets the memory that all kept data may take.
+//! `tenure quota`: shows or sets the memory that all kept data, or that of a prefix, may take.
 
 use api::cluster::status;
+use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
 use api::parse;
-use api::types::NewQuota;
+use api::types::{NewQuota, PrefixQuota};
+use clap::builder::NonEmptyStringValueParser;
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -12,19 +14,32 @@ use crate::shell::output::Format;
 /// Flags of `quota`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// New quota, from 64MiB to 1TiB, such as 4GiB [default: leave it as it is]
+    /// New quota, such as 4GiB: up to 1TiB, and for the cluster at least 64MiB [default: leave it as it is]
     #[arg(value_parser = parse::size, value_name = "SIZE")]
     size: Option<u64>,
+    /// Show or set the quota of the tasks, jobs and keys whose names begin with this, such as photos/
+    #[arg(long, value_parser = NonEmptyStringValueParser::new(), value_name = "PREFIX")]
+    prefix: Option<String>,
+    /// Remove the quota of the prefix
+    #[arg(long, requires = "prefix", conflicts_with = "size")]
+    clear: bool,
 }
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let quota = match args.size {
-        Some(quota_bytes) => cluster.call(status::SET_QUOTA.document(), (), &NewQuota { quota_bytes }).await?,
-        None => cluster.fetch(status::QUOTA.document().at(())).await?,
+    let answer = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
+        (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,
+        (Some(prefix), Some(new)) => cluster.call(status::SET_PREFIX_QUOTA.document(), prefix, &new).await,
+        (Some(prefix), None) if args.clear => cluster.fetch(status::CLEAR_PREFIX_QUOTA.document().at(prefix)).await,
+        (_, None) => cluster.fetch(status::QUOTA.document().at(())).await,
     };
+    let quota = answer.map_err(|why| if is_unknown_path(&why) { why.hint("upgrade the nodes") } else { why })?;
+    let is_wanted = |row: &&PrefixQuota| args.prefix.as_ref().is_none_or(|prefix| *prefix == row.prefix);
     match output.format() {
         Format::Json | Format::Jsonl => output.json(quota),
+        Format::Name if args.prefix.is_some() => {
+            quota.prefixes.iter().filter(is_wanted).for_each(|one| output.line(one.quota_bytes.to_string()));
+        }
         Format::Name => output.line(quota.quota_bytes.to_string()),
         Format::Table | Format::Wide => {
             let row = |data: &str, taken, limit| vec![data.to_owned(), mib(taken), mib(limit)];
@@ -33,6 +48,9 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             let mut rows = vec![all, tasks];
             if quota.steps_bytes > 0 {
                 rows.push(row("steps of tasks", quota.steps_bytes, quota.steps_max_bytes));
+            }
+            for one in quota.prefixes.iter().filter(is_wanted) {
+                rows.push(row(&format!("prefix {}", one.prefix), one.taken_bytes, one.quota_bytes));
             }
             output.table(&["DATA", "TAKEN", "LIMIT"], &rows);
         }

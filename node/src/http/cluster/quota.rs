@@ -1,20 +1,23 @@
-//! The route `/v1/quota`: the memory that all kept data may take, and how much of it is taken.
+//! The routes under `/v1/quota`: the memory that all data or that of a prefix may take, and how much of it is taken.
 
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
-use api::types::{NewQuota, Quota};
+use api::endpoint::{Body, Name};
+use api::types::{NewQuota, PrefixQuota, Quota};
 use axum::http::HeaderMap;
-use protocol::state::{Capacity, Query, Resource};
+use protocol::state::{Capacity, Operation, Query, Resource, bounds};
 use sdk::client::ClientInternals as _;
 
 use crate::http::HttpState;
+use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::routes::{Answer, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::QUOTA, show);
     routes.add(status::SET_QUOTA, set);
+    routes.add(status::SET_PREFIX_QUOTA, set_prefix);
+    routes.add(status::CLEAR_PREFIX_QUOTA, clear_prefix);
 }
 
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Quota> {
@@ -24,13 +27,41 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Qu
     if let Some(steps) = all.iter().flatten().find(|capacity| capacity.resource == Resource::Steps) {
         (quota.steps_bytes, quota.steps_max_bytes) = (steps.taken, steps.limit);
     }
+    quota.prefixes = state.answer(client.prefix_quotas()).await?.into_iter().map(PrefixQuota::from).collect();
     Ok(quota)
 }
 
 async fn set(state: HttpState, headers: HeaderMap, (): (), body: Body<NewQuota>) -> Answer<Quota> {
+    let bytes = size_in(body)?;
+    state.answer(state.client(&headers).set_quota(bytes)).await?;
+    show(state, headers, (), ()).await
+}
+
+async fn set_prefix(state: HttpState, headers: HeaderMap, prefix: Name, body: Body<NewQuota>) -> Answer<Quota> {
+    change_prefix(state, headers, prefix, Some(size_in(body)?)).await
+}
+
+async fn clear_prefix(state: HttpState, headers: HeaderMap, prefix: Name, (): ()) -> Answer<Quota> {
+    change_prefix(state, headers, prefix, None).await
+}
+
+async fn change_prefix(state: HttpState, headers: HeaderMap, prefix: Name, bytes: Option<u64>) -> Answer<Quota> {
+    state.answer(state.client(&headers).set_prefix_quota(prefix.clone(), bytes)).await?;
+    show(state, headers, (), ()).await
+}
+
+fn size_in(body: Body<NewQuota>) -> Answer<u64> {
     let NewQuota { quota_bytes } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid quota: {error}")).hint(r#"send {"quota_bytes": 4294967296}"#)
     })?;
-    state.answer(state.client(&headers).set_quota(quota_bytes)).await?;
-    show(state, headers, (), ()).await
+    Ok(quota_bytes)
+}
+
+/// Returns advice that the token of the current request can follow, if the given one is to change a quota.
+pub(crate) fn for_role(advice: String) -> String {
+    let may_set = || admission::allow_write(&Operation::SetQuota(bounds::Quota::default())).is_ok();
+    if !advice.contains("`tenure quota ") || may_set() {
+        return advice;
+    }
+    format!("{advice} (this token cannot change a quota, so ask an operator without a prefix)")
 }

@@ -13,6 +13,7 @@ use sdk::handler::slot::Slot;
 use super::stale;
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::cluster::quota;
 
 impl HttpState {
     /// Returns a client with the permissions of the request and its time limit (`X-Timeout-Ms`). The default is five
@@ -41,6 +42,7 @@ impl HttpState {
                     self.no_quorum(waited).await.maybe_applied(maybe_applied)
                 }
                 Error::Busy => self.node.client().busy(),
+                Error::Quota(why) => Error::Quota(quota::for_role(why)).into(),
                 error => error.into(),
             }
         })

@@ -32,6 +32,7 @@ use super::task_dates::add_dates;
 use super::task_details::{add_details, add_warnings};
 use crate::http::HttpState;
 use crate::http::access::admission;
+use crate::http::cluster::quota;
 use crate::http::server::body::shapes;
 use crate::http::server::routes::{Answer, Reply, Routes};
 use crate::http::server::{body, stale};
@@ -197,7 +198,10 @@ impl HttpState {
     async fn record(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Diagnostic> {
         let client = self.client(headers);
         match traces::within(trace_context::Span::of_headers(headers), client.record(tasks)).await {
-            Err(Error::Busy) => Err(client.explain(Error::Busy).await),
+            Err(Error::Busy) => {
+                let why = client.explain(Error::Busy).await;
+                Err(Diagnostic { hint: why.hint.map(quota::for_role), ..why })
+            }
             result => self.answer(std::future::ready(result)).await,
         }
     }

@@ -228,6 +228,8 @@ const REQUESTS: &[(May, &str)] = &[
     (May::None, "POST /v1/master/transfer"),
     (May::None, r#"POST /v1/found {"without": []}"#),
     (May::None, r#"PUT /v1/quota {"quota_bytes": 4294967296}"#),
+    (May::None, r#"PUT /v1/quota/$p {"quota_bytes": 4294967296}"#),
+    (May::None, "DELETE /v1/quota/$p"),
     (May::None, "GET /v1/backup"),
     (May::None, "GET /v1/tokens"),
     (May::None, r#"POST /v1/tokens {"name": "$pnew", "role": "observer", "prefix": "$p"}"#),
@@ -508,4 +510,22 @@ async fn a_team_neither_sees_nor_starts_another_kind_through_a_job_with_its_name
     assert!(!answer.contains("bravo"), "{answer}");
     let answer = teams.send(Admin, "POST /v1/jobs/alpha.gift/retry").await;
     assert!(status(&answer) >= 400 && !answer.contains("bravo"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_team_sees_its_own_quota_and_is_sent_to_an_operator() {
+    let teams = TwoTeams::new().await;
+    for prefix in ["alpha.", "bravo."] {
+        unlimited(&teams.fixture).set_prefix_quota(prefix, Some(1024)).await.unwrap();
+    }
+    for (request, code, words) in [
+        ("GET /v1/quota", 200, "alpha."),
+        ("GET /v1/problems", 200, "`tenure quota --prefix alpha. SIZE` (this token cannot"),
+        (r#"POST /v1/tasks {"kind": "alpha.job"}"#, 507, "the cluster is full for the prefix `alpha.`"),
+        ("PUT /v1/kv/alpha.new value", 507, "ask an operator"),
+        (r#"PUT /v1/jobs/alpha.new {"expected_tasks": 1000}"#, 507, "too large for the prefix"),
+    ] {
+        let answer = teams.send(Operator, request).await;
+        assert!(status(&answer) == code && answer.contains(words) && !answer.contains("bravo"), "{answer}");
+    }
 }

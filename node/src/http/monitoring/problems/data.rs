@@ -1,11 +1,14 @@
-//! The check of the capacities: the quota, its shares, and the fixed limits of the cluster.
+//! The check of the capacities: the quota, its shares, the quotas of prefixes, and the fixed limits of the cluster.
 
+use api::parse::memory_text;
+use api::text::quoted;
 use api::types::{ClusterProblem, ProblemCode, Severity};
-use protocol::state::{Capacity, Query, Resource};
+use protocol::state::{Capacity, PrefixQuota, Query, Resource};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::report::{Report, critical_if, warning};
+use crate::http::cluster::quota::for_role;
 
 pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> {
     let all: Vec<Capacity> = if let Some(all) = client.read_if_known(Query::Capacities).await? {
@@ -27,6 +30,7 @@ pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> 
     let steps_bytes = all.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
     let tight = all.iter().filter(|capacity| severity(capacity).is_some());
     tight.filter(is_news).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
+    client.prefix_quotas().await?.iter().filter_map(problem_of_prefix).for_each(|problem| report.add(problem));
     Ok(())
 }
 
@@ -91,7 +95,20 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
         message = format!("{message}; there is little or no room for new {refused}");
     }
     let raise = if code == ProblemCode::Capacity { "" } else { ", or raise the quota with `tenure quota SIZE`" };
-    critical_if(capacity.is_exhausted(), warning(code, "", message, format!("{remedy}{raise}")))
+    critical_if(capacity.is_exhausted(), warning(code, "", message, for_role(format!("{remedy}{raise}"))))
+}
+
+/// Returns only a warning, because the rest of the cluster goes on.
+fn problem_of_prefix(PrefixQuota { prefix, quota, taken, .. }: &PrefixQuota) -> Option<ClusterProblem> {
+    let used = taken.saturating_mul(100).checked_div(*quota).unwrap_or(100);
+    (used >= WARNING_PERCENT).then(|| {
+        let (name, limit, word) = (prefix.escape_debug(), memory_text(*quota), quoted(prefix));
+        let message = format!("the prefix `{name}` takes {used} % of its quota of {limit}");
+        let hint = format!(
+            "remove its jobs or keys, keep its tasks for less time, or use `tenure quota --prefix {word} SIZE`"
+        );
+        warning(ProblemCode::Quota, prefix, message, for_role(hint))
+    })
 }
 
 const REMOVE_STEPS: &str = "steps stay as long as the record of their task: let such tasks end or cancel them, and \
