@@ -14,6 +14,7 @@
 //!   the tasks of the schedules that it starts ([`judge_schedule`]).
 //! * With a prefix, a client attaches tasks, keys and claims only to sessions whose labels begin with it.
 
+mod jobs;
 mod operations;
 mod queries;
 mod reading;
@@ -24,6 +25,7 @@ mod visible;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::jobs::{depends_on_job, judge_job};
 pub use self::reading::Reading;
 pub use self::request::{NodeRequest, Request};
 pub use self::role::ClientRole;

@@ -47,6 +47,31 @@ fn a_job_submits_only_what_its_client_may_submit() {
     }
 }
 
+#[test]
+fn a_submitter_destroys_no_command_of_a_job() {
+    let keep = |days: u64| JobAction::Configure(vec![JobSetting::Keep(Some(Duration::from_secs(days * 86_400)))]);
+    for (kind, hook) in [("x", "x"), (EXEC, "x"), ("x", EXEC)] {
+        let ([.., open], [_, _, other_hook, _]) = (submitting(hook), submitting("y"));
+        let state = state_after([on("job", open), on("job", add(kind))]);
+        let job = JobView::try_from(state.query(&Query::Jobs(JobQuery::Job(JobRef::new("job", None))))).unwrap();
+        for (action, needs_operator) in [
+            (JobAction::Remove, kind == EXEC),
+            (keep(0), kind == EXEC),
+            (other_hook, hook == EXEC),
+            (JobAction::Configure(vec![JobSetting::OnFailure(None)]), hook == EXEC),
+            (keep(30), false),
+            (JobAction::Cancel, false),
+            (JobAction::Configure(vec![JobSetting::MaxRunning(Some(1))]), false),
+        ] {
+            let refused = [ClientRole::Submitter, ClientRole::Operator].map(|role| {
+                let access = Access { role, prefix: String::new() };
+                depends_on_job(&access, &action) && judge_job(&access, &action, &job).is_err()
+            });
+            assert_eq!(refused, [needs_operator, false], "{action:?} of {job:?}");
+        }
+    }
+}
+
 /// Returns each action on a step that submits a task, names a limit or writes under this name.
 fn step_actions(name: &str) -> Vec<StepAction> {
     let (fence, task) = (Fence(1), TaskDefinition::from(TaskSpec::new(name, "")));

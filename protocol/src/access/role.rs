@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub enum ClientRole {
     /// Reads tasks, keys, rights and counters, and sees the state of the cluster.
     Observer,
-    /// Submits and cancels tasks, and changes keys, sessions, rights and counters.
+    /// Submits, signals and cancels tasks, runs jobs, and changes keys, sessions, rights and counters.
     Submitter,
     /// Runs commands on the nodes (tasks of kind `exec`), and changes the voters, the master and the quota.
     Operator,

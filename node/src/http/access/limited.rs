@@ -7,11 +7,15 @@ use std::time::{Duration, Instant};
 use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::access::{Forbidden, Reading, Request, Unnamed, judge, judge_schedule, started_schedule};
+use protocol::access::{
+    Forbidden, Reading, Request, Unnamed, depends_on_job, judge, judge_job, judge_schedule, started_schedule,
+};
 use protocol::client::{Consistency, Work};
-use protocol::state::{Answer, OpenSession, Operation, Query, RightOperation, ScheduleDetails};
+use protocol::state::{
+    Answer, JobAction, JobQuery, JobRef, JobView, OpenSession, Operation, Query, RightOperation, ScheduleDetails,
+};
 use protocol::version::Version;
-use protocol::{NodeId, SessionId, TaskId};
+use protocol::{JobId, NodeId, SessionId, TaskId};
 use sdk::client::{Backend, Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
@@ -94,6 +98,12 @@ impl Limited {
         {
             self.check_schedule(name, timeout).await?;
         }
+        if let Work::Write(Operation::Job(job, action)) = &mut work
+            && depends_on_job(&holder.access, action)
+        {
+            // The id keeps the request from a later job with this name.
+            job.id = Some(Box::pin(self.check_job(job.clone(), action, timeout)).await?);
+        }
         let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
         Ok(holder.access.visible(answer))
     }
@@ -117,6 +127,14 @@ impl Limited {
         // The schedule is judged as the client sees it, so a refusal quotes no other name.
         let visible: Vec<ScheduleDetails> = access.visible(Answer::ScheduleDetails(vec![found])).try_into()?;
         visible.iter().try_for_each(|found| judge_schedule(access, &found.schedule)).map_err(denied)
+    }
+
+    /// Returns the id of a job, or an error unless the token allows to do this to what it holds.
+    async fn check_job(&self, job: JobRef, action: &JobAction, timeout: Duration) -> Result<JobId, Error> {
+        let client = self.client.clone().timeout(timeout);
+        let found: JobView = client.read(Query::Jobs(JobQuery::Job(job))).await?.try_into()?;
+        judge_job(&self.holder()?.access, action, &found).map_err(denied)?;
+        Ok(found.id)
     }
 
     fn holder(&self) -> Result<&Holder, Error> {

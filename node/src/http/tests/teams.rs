@@ -529,3 +529,12 @@ async fn a_team_sees_its_own_quota_and_is_sent_to_an_operator() {
         assert!(status(&answer) == code && answer.contains(words) && !answer.contains("bravo"), "{answer}");
     }
 }
+
+#[tokio::test]
+async fn a_submitter_cancels_a_job_of_commands_and_an_operator_removes_it() {
+    let teams = TwoTeams::new().await;
+    let client = unlimited(&teams.fixture);
+    client.job("alpha.gift").add([client.submit_raw("exec", "")]).await.unwrap();
+    expect(&teams, Submitter, "POST /v1/jobs/alpha.gift/cancel", true).await.unwrap();
+    fault_of(&teams, OPERATE, "DELETE /v1/jobs/alpha.gift").await.unwrap();
+}
