@@ -2,6 +2,7 @@
 //! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
 
 mod hooks;
+mod prefixes;
 mod retries;
 mod schedules;
 
@@ -20,6 +21,7 @@ use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
 use protocol::version::{Build, Version};
 
 use crate::checks::hooks::details;
+use crate::checks::quotas::QuotaUse;
 use crate::jobs::words::{in_words, task_ids};
 use crate::script::{Player, Words, span};
 
@@ -64,6 +66,10 @@ impl Player for BareState {
                 assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
             "schedule" => self.play_schedule(&words),
+            "prefix" => {
+                self.play_prefix(&words);
+                assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
+            }
             "workers" => {
                 let admitted = Vec::from_iter(self.state.workers().admitted.iter().map(|node| node.0));
                 self.lines.push(format!("admitted: {admitted:?}"));
@@ -146,7 +152,10 @@ impl BareState {
     /// Executes an operation under a new client session.
     pub fn execute(&mut self, operation: Operation) -> Answer {
         let Answer::Registered(session) = self.apply(&Command::Register { ttl: TTL }) else { panic!("no session") };
-        self.apply(&Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation })
+        let (before, seq) = (QuotaUse::of(&self.state), Seq(1));
+        let answer = self.apply(&Command::Client { session, seq, first_incomplete: seq, operation: operation.clone() });
+        before.follow(&operation, &self.state).unwrap_or_else(|why| panic!("{why}"));
+        answer
     }
 
     pub fn apply(&mut self, command: &Command) -> Answer {

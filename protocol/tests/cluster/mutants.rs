@@ -123,6 +123,8 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Bug::ReplaysAsNew, "H12", include_str!("scripts/actors/h12_a_replay_keeps_its_once_key.txt")),
     (Bug::AnswersOnlySuccess, "H5", include_str!("scripts/actors/h13_an_answer_comes_back_once.txt")),
     (Bug::IgnoresHoldovers, "H11", include_str!("scripts/actors/h11_a_long_turn_holds_up_only_its_actor.txt")),
+    (Bug::ReservesAllRoom, "J10", include_str!("scripts/state/j10_reserves_leave_room.txt")),
+    (Bug::IgnoresPrefixQuota, "D52", include_str!("scripts/state/d52_a_prefix_has_a_ceiling.txt")),
     (Bug::PinsNothing, "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
     (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
     (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),

@@ -13,6 +13,7 @@ pub(crate) mod locks;
 pub(crate) mod oracle;
 pub(crate) mod permits;
 pub(crate) mod progress;
+pub(crate) mod quotas;
 pub(crate) mod reasons;
 pub(crate) mod resources;
 pub(crate) mod rights;

@@ -145,7 +145,7 @@ fn job_in_words(job: &JobView) -> String {
     parts.join(", ")
 }
 
-fn refusal_in_words(Refusal { code, number, quota, .. }: &Refusal) -> String {
+fn refusal_in_words(Refusal { code, number, quota, prefix, .. }: &Refusal) -> String {
     match *code {
         RefusalCode::JOB_REPLACED => "another job".into(),
         RefusalCode::JOB_SIGNATURE => "another signature".into(),
@@ -154,6 +154,8 @@ fn refusal_in_words(Refusal { code, number, quota, .. }: &Refusal) -> String {
         RefusalCode::JOB_GAP => format!("the next member is {number}"),
         RefusalCode::JOB_CANCELLED => "cancelled".into(),
         RefusalCode::JOB_QUOTA => format!("needs {} MiB", quota >> 20),
+        RefusalCode::PREFIX_QUOTA => format!("{prefix} is full"),
+        RefusalCode::NESTED_PREFIX => format!("overlaps {prefix}"),
         RefusalCode::JOB_BUSY => "busy".into(),
         RefusalCode::JOB_SETTING => "invalid setting".into(),
         RefusalCode::JOB_NAME => "invalid name".into(),

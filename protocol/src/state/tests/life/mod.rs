@@ -13,6 +13,7 @@ mod offers;
 mod options;
 mod outside;
 mod pins;
+mod prefix_quotas;
 mod replays;
 mod reports;
 mod standby;

@@ -1,0 +1,51 @@
+//! The laws by which teams share the quota: reserves leave room (J10), and no request exceeds a ceiling (D52).
+
+use protocol::state::{Capacity, JobAction, Operation, PrefixQuota, Query, Resource, State};
+use protocol::version::Version;
+
+use crate::checks::check::Verdict;
+
+/// The use of all quotas before an operation.
+pub struct QuotaUse {
+    tasks: Capacity,
+    pub prefixes: Vec<PrefixQuota>,
+}
+
+impl QuotaUse {
+    pub fn of(state: &State) -> Self {
+        let all = Vec::<Capacity>::try_from(state.query(&Query::Capacities)).expect("the answer fits");
+        Self {
+            tasks: all.into_iter().find(|it| it.resource == Resource::Tasks).expect("tasks have a capacity"),
+            prefixes: state.query(&Query::PrefixQuotas).try_into().expect("the answer fits"),
+        }
+    }
+
+    /// Checks the state after the operation.
+    pub fn follow(&self, operation: &Operation, state: &State) -> Verdict {
+        match operation {
+            Operation::Job(_, JobAction::Open(_)) => self.leaves_room(state).and(self.keeps_ceilings(state)),
+            Operation::Job(_, JobAction::Add { .. }) | Operation::Submit(_) | Operation::Put(_) => {
+                self.keeps_ceilings(state)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn leaves_room(&self, state: &State) -> Verdict {
+        let Capacity { taken, limit, .. } = Self::of(state).tasks;
+        let (reserve, free) = (taken.saturating_sub(self.tasks.taken + JOB_BYTES), limit.saturating_sub(taken));
+        if reserve > free && state.version() >= Version::V9 {
+            return Err(format!("J10 a job has reserved {reserve} bytes, and left {free}"));
+        }
+        Ok(())
+    }
+
+    fn keeps_ceilings(&self, state: &State) -> Verdict {
+        let mut pairs = Self::of(state).prefixes.into_iter().zip(&self.prefixes);
+        let grown = pairs.find(|(after, before)| after.taken > before.taken.max(before.quota));
+        grown.map_or(Ok(()), |(after, _)| Err(format!("D52 a request has led to {after:?}")))
+    }
+}
+
+/// An upper bound of the size of a job without its reserve, in bytes.
+const JOB_BYTES: u64 = 4_096;
