@@ -1,11 +1,12 @@
-//! The audit log: the processes that join, leave or are refused, and the changes of voters, tokens and secrets.
+//! The audit log: the processes that join, leave or are refused, the changes of voters, tokens, secrets and quotas,
+//! and the backups, signals and removals of clients.
 //!
 //! Each event is one JSON object on one line, with the log target [`TARGET`]. A program can also get all lines with
 //! [`follow`], whatever its log shows.
 //!
 //! # Invariants
 //!
-//! * No event contains a secret, a join token or a key.
+//! * No event contains a secret, a join token, a key, or a value of a task.
 //! * At most [`REFUSALS_MAX`] refusals of links per minute are recorded, and as many of HTTP clients, because a hostile
 //!   process must not fill a disk. The next one has the number of those that were left out.
 
@@ -117,6 +118,69 @@ pub enum Event {
         named: Vec<String>,
         /// The number of them that are erased.
         count: u64,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has begun to read a backup.
+    BackupStarted {
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has sent a signal to a task, skipped its wait or ended its pause.
+    TaskSignalled {
+        /// The id of the task.
+        task: String,
+        /// One of `signal`, `send`, `skip` and `resume`.
+        action: &'static str,
+        /// The name of the signal or the wait.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has removed a job.
+    JobRemoved {
+        /// Its name.
+        name: String,
+        /// The number of its tasks.
+        count: u64,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has purged tasks.
+    TasksPurged {
+        /// The kind in its request.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        kind: Option<String>,
+        /// True for ended tasks, and false for waiting ones.
+        ended: bool,
+        /// The number of tasks.
+        count: u64,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has dropped dead or held tasks.
+    TasksDropped {
+        /// The ids of the tasks that its request has chosen.
+        named: Vec<String>,
+        /// The number of them that are dropped.
+        count: u64,
+        /// The name of the client's token, if the client needed one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        by: Option<String>,
+    },
+    /// A client of this node has set or cleared a quota.
+    QuotaSet {
+        /// The prefix, unless it is the quota of the cluster.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        prefix: Option<String>,
+        /// The quota, or null if it was cleared.
+        bytes: Option<u64>,
         /// The name of the client's token, if the client needed one.
         #[serde(skip_serializing_if = "Option::is_none")]
         by: Option<String>,

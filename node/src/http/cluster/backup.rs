@@ -22,11 +22,13 @@ use futures_util::{StreamExt as _, stream};
 use protocol::state::{FrozenId, FrozenState, Query};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
+use security::audit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::status::not_running;
 use crate::http::HttpState;
+use crate::http::access::admission;
 use crate::http::server::routes::{Answer, Routes};
 use crate::http::server::streams::Place;
 
@@ -47,6 +49,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         meta,
         contents,
     };
+    audit::record(&audit::Event::BackupStarted { by: admission::client_name() });
     let (encoder, first) = Encoder::begin(version, description);
     let stopping = state.stopping.clone();
     let sending = Sending { client, stopping, of: id, next: 0, pause: Duration::ZERO, encoder, _place: place };

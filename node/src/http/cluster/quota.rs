@@ -7,6 +7,7 @@ use api::types::{NewQuota, PrefixQuota, Quota};
 use axum::http::HeaderMap;
 use protocol::state::{Capacity, Operation, Query, Resource, bounds};
 use sdk::client::ClientInternals as _;
+use security::audit;
 
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -34,6 +35,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Qu
 async fn set(state: HttpState, headers: HeaderMap, (): (), body: Body<NewQuota>) -> Answer<Quota> {
     let bytes = size_in(body)?;
     state.answer(state.client(&headers).set_quota(bytes)).await?;
+    audit::record(&audit::Event::QuotaSet { prefix: None, bytes: Some(bytes), by: admission::client_name() });
     show(state, headers, (), ()).await
 }
 
@@ -47,6 +49,7 @@ async fn clear_prefix(state: HttpState, headers: HeaderMap, prefix: Name, (): ()
 
 async fn change_prefix(state: HttpState, headers: HeaderMap, prefix: Name, bytes: Option<u64>) -> Answer<Quota> {
     state.answer(state.client(&headers).set_prefix_quota(prefix.clone(), bytes)).await?;
+    audit::record(&audit::Event::QuotaSet { prefix: Some(prefix), bytes, by: admission::client_name() });
     show(state, headers, (), ()).await
 }
 

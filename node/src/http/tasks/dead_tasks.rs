@@ -12,6 +12,7 @@ use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefiniti
 use sdk::client::{Client, ClientInternals as _};
 use sdk::tasks::dead_tasks::{DeadTasks, find};
 use sdk::tasks::replays::{self, Wanted};
+use security::audit;
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -88,6 +89,10 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
     }
     let Chosen { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
+    if dropped > 0 {
+        let named = tasks.iter().map(TaskId::to_string).collect();
+        audit::record(&audit::Event::TasksDropped { named, count: dropped, by: admission::client_name() });
+    }
     let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
     let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
     let closing = left.iter().flatten().filter(|task| task.is_closing).count() as u64;

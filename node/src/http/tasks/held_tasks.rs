@@ -11,6 +11,7 @@ use protocol::TaskId;
 use protocol::state::{HeldVerdict, Operation, TaskFilter, TaskRange};
 use sdk::client::ClientInternals as _;
 use sdk::tasks::held_tasks;
+use security::audit;
 
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
@@ -52,6 +53,10 @@ async fn decide(
         }
     };
     answer.count = state.answer(held_tasks::decide(&client, verdict, &tasks)).await?;
+    if verdict == HeldVerdict::Drop && answer.count > 0 {
+        let named = tasks.iter().map(TaskId::to_string).collect();
+        audit::record(&audit::Event::TasksDropped { named, count: answer.count, by: admission::client_name() });
+    }
     Ok(answer)
 }
 

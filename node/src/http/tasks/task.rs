@@ -25,6 +25,7 @@ use sdk::tasks::explanation::Facts;
 use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
 use sdk::tasks::search::{Purge, Purged, Removed};
 use sdk::tasks::{attached, details, explanation, search};
+use security::audit;
 use serde::de::DeserializeOwned;
 
 use super::task_answer;
@@ -162,6 +163,9 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
     let timeout = SEARCH_MAX.min(client.call_timeout() / 2);
     let stage = if ended { Removed::Ended } else { Removed::Waiting };
     let Purged { count, next } = state.answer(search::purge(&client, &wanted, stage, timeout)).await?;
+    if count > 0 {
+        audit::record(&audit::Event::TasksPurged { kind: wanted.kind, ended, count, by: admission::client_name() });
+    }
     Ok(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) })
 }
 

@@ -120,16 +120,34 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
 }
 
 #[tokio::test]
-async fn the_audit_log_has_refused_clients_and_changes_of_tokens() {
+async fn the_audit_log_has_refused_clients_and_the_acts_of_tokens() {
     let lines = security::audit::follow();
     let fixture = guarded();
     let admin = fixture.holder("chief", ClientRole::Admin, "").await;
     let new = json!({ "name": "audited", "role": "observer" });
     admin.send(Request::post("/v1/tokens").json(&new)).await.unwrap();
     fixture.own().revoke_token("audited").await.unwrap();
+    let kim = fixture.holder("kim", ClientRole::Admin, "").await;
+    for request in [
+        submit("order"),
+        Request::post("/v1/tasks/t1/signals/approval").json(&json!({ "value": "private" })),
+        Request::post("/v1/tasks/t1/signals/item/queue").json(&json!({ "value": "private" })),
+        Request::post("/v1/tasks:purge").json(&json!({ "all": true })),
+        Request::new(Method::PUT, "/v1/jobs/batch"),
+        Request::new(Method::DELETE, "/v1/jobs/batch"),
+        Request::new(Method::DELETE, "/v1/quota/photos"),
+    ] {
+        kim.send(request).await.unwrap();
+    }
     fixture.once(Request::get("/v1/status")).await.unwrap_err();
     // Other tests record events, too.
     let lines: Vec<String> = lines.try_iter().collect();
+    let of_kim: Vec<&String> = lines.iter().filter(|line| line.ends_with(r#""by":"kim"}"#)).collect();
+    let events = ["task-signalled", "task-signalled", "tasks-purged", "job-removed", "quota-set"];
+    assert_eq!(of_kim.len(), events.len(), "{of_kim:?}");
+    for (line, event) in of_kim.iter().zip(events) {
+        assert!(line.contains(event) && !line.contains("private"), "{line}");
+    }
     let tokens: Vec<&String> = lines.iter().filter(|line| line.contains(r#""name":"audited""#)).collect();
     let [created, revoked] = tokens[..] else { panic!("{lines:?}") };
     assert!(created.ends_with(r#""by":"chief"}"#), "{created}");

@@ -18,9 +18,11 @@ use protocol::JobId;
 use protocol::state::{JobAction, JobView};
 use sdk::error::Error;
 use sdk::tasks::jobs::calls::{JobCalls, WantedRetry};
+use security::audit;
 
 use super::task::{LIST_MAX, WAIT_MAX, parsed_or_default, task_id};
 use crate::http::HttpState;
+use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
 use crate::http::server::problem::naming;
 use crate::http::server::routes::{Answer, Routes};
@@ -90,6 +92,8 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQu
     let job = NamedJob::new(&state, &headers, name, query.id);
     let view = job.answer(job.calls.status()).await?;
     job.answer(job.calls.remove()).await?;
+    let (name, count) = (view.name.clone(), view.counts.total());
+    audit::record(&audit::Event::JobRemoved { name, count, by: admission::client_name() });
     Ok(job.shown(view).await)
 }
 

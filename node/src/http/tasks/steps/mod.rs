@@ -23,6 +23,7 @@ use protocol::{Fence, TaskId};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 use sdk::job_refusal::JobRefusal;
+use security::audit;
 
 use self::actions::Report;
 pub(super) use self::suspension::SuspensionReport;
@@ -30,6 +31,7 @@ use super::jobs::answer::member;
 use super::task::{about, parsed_or_default, task_id};
 use super::workers::read;
 use crate::http::HttpState;
+use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
 use crate::http::server::routes::{Answer, Routes};
 
@@ -133,6 +135,7 @@ async fn queue(
         .answer(client.send_signal_raw(task, &queued.name, &queued.id, value))
         .await
         .map_err(|why| about(task, why))?;
+    record_signal(task, "send", Some(queued.name.clone()));
     Ok(queued)
 }
 
@@ -141,6 +144,7 @@ async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<Resum
     let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
     let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
     state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| about(task, why))?;
+    record_signal(task, "resume", None);
     resumed.task = task.to_string();
     Ok(resumed)
 }
@@ -156,15 +160,22 @@ async fn for_attempt(
     Ok(changed(state, record, &Calendar::default()))
 }
 
-/// Changes a step, and answers with dates.
+/// Signals or skips a step, and answers with dates.
 async fn for_client(
     state: &HttpState,
     headers: &HeaderMap,
     step: (Name, Name),
     action: StepAction,
 ) -> Answer<ChangedStep> {
+    let (task, name) = (task_id(&step.0)?, step.1.clone());
+    let verb = if matches!(action, StepAction::Skip) { "skip" } else { "signal" };
     let record = change(state, headers, step, action).await?;
+    record_signal(task, verb, Some(name));
     Ok(changed(state, record, &state.calendar().await))
+}
+
+fn record_signal(task: TaskId, action: &'static str, name: Option<String>) {
+    audit::record(&audit::Event::TaskSignalled { task: task.to_string(), action, name, by: admission::client_name() });
 }
 
 /// Changes the step with this name of the task with this id, and returns its record.
