@@ -139,11 +139,12 @@ async fn the_audit_log_has_refused_clients_and_the_acts_of_tokens() {
     ] {
         kim.send(request).await.unwrap();
     }
+    kim.open("/v1/backup").await.unwrap();
     fixture.once(Request::get("/v1/status")).await.unwrap_err();
     // Other tests record events, too.
     let lines: Vec<String> = lines.try_iter().collect();
     let of_kim: Vec<&String> = lines.iter().filter(|line| line.ends_with(r#""by":"kim"}"#)).collect();
-    let events = ["task-signalled", "task-signalled", "tasks-purged", "job-removed", "quota-set"];
+    let events = ["task-signalled", "task-signalled", "tasks-purged", "job-removed", "quota-set", "backup-started"];
     assert_eq!(of_kim.len(), events.len(), "{of_kim:?}");
     for (line, event) in of_kim.iter().zip(events) {
         assert!(line.contains(event) && !line.contains("private"), "{line}");
