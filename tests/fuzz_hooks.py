@@ -49,6 +49,9 @@ def before_call(_context: Any, case: Any, _arguments: Any = None) -> None:
         enlarge(case.query)
     if turn > 0:
         use_real_ids(case)
+    if case.path == "/v1/quota/{prefix}":
+        # A quota for the names of other requests would refuse them.
+        case.path_parameters["prefix"] = f"unused-{case.path_parameters['prefix']}"
     shorten(case)
 
 
