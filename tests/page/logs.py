@@ -43,13 +43,13 @@ def growing(browser: Browser, node: str) -> None:
     fence, printed = polled["fence"], bytearray()
 
     def write(text: str) -> None:
-        post(node, f"{worker}/output", fence=fence, offset=len(printed), output=text)
+        post(node, f"{worker}/log", fence=fence, offset=len(printed), output=text)
         printed.extend(text.encode())
 
     write(f"\x1b]8;;http://{node}\x1b\\{MARKUP}\x1b]8;;\x07\n10 %\r100 %\n\x1b[1;3")
     browser.go(f"tasks/{task}")
     browser.expect("r-17", "100 %")
-    assert browser.text(OUTPUT) == f"{MARKUP}\n100 %\n" and browser.count("log-view a") == 0, browser.text()
+    assert shown(browser) == f"{MARKUP}\n100 %\n" and browser.count("log-view a") == 0, browser.text()
     write("1mError\x1b[0m (disk)\n")
     browser.expect("Error", within="log-view .bold.red")
     search(browser, "error (", "1 of 1")
@@ -82,16 +82,22 @@ def long(browser: Browser, node: str) -> None:
     task = ended(node, shell(node, "seq -f 'line %05g of the build' 20000"))
     browser.go(f"tasks/{task}")
     browser.expect("line 20000", within=OUTPUT)
-    assert browser.text(OUTPUT).startswith("line ")
+    assert shown(browser).startswith("line ")
     search(browser, "line 00007", "no match in the last 262,144 bytes")
     assert download(browser, f"{task}-1.log") == lines.encode()
     browser.click("Load earlier output")
     browser.expect("1 of 1", within="log-view output")
-    assert browser.text(OUTPUT) == lines
+    assert shown(browser) == lines
     search(browser, "build", "1 of 20,000")
     browser.click("Previous match")
     browser.expect("20,000 of 20,000", within="log-view output")
-    browser.wait(f"(box => box.scrollTop > box.scrollHeight / 2)(document.querySelector('{OUTPUT}'))")
+    search(browser, "line 10001", "1 of 1")
+    box, mark = (f"document.querySelector('{each}').getBoundingClientRect()" for each in (OUTPUT, "mark"))
+    browser.wait(f"{box}.top < {mark}.top && {mark}.bottom < {box}.bottom")
+
+
+def shown(browser: Browser) -> str:
+    return browser.run(f"document.querySelector('{OUTPUT}').textContent")
 
 
 def search(browser: Browser, text: str, result: str) -> None:

@@ -34,8 +34,7 @@ const cache = new Map();
 export async function inputOf(id, kind) {
   if (!may("submitter")) return { text: "", note: "Inputs need a token with the role submitter or a higher one." };
   try {
-    const input = cache.get(id) ?? await read(`/v1/tasks/${enc(id)}/input`)
-      .then((answer) => ({ ...readable(id, kind, answer), headers: answer.headers }));
+    const input = cache.get(id) ?? await readInput(id, kind);
     if (cache.size >= CACHED_MAX) cache.clear();
     cache.set(id, input);
     return input;
@@ -43,6 +42,12 @@ export async function inputOf(id, kind) {
     if (error instanceof Refused) return { text: "", note: error.message };
     throw error;
   }
+}
+
+/** @param {string} id @param {string} kind @returns {Promise<Input>} */
+async function readInput(id, kind) {
+  const answer = await read(`/v1/tasks/${enc(id)}/input`);
+  return { ...readable(id, kind, answer), headers: answer.headers };
 }
 
 /**

@@ -24,28 +24,34 @@ export const plain = (text) => textOf(runsOf(text));
 /** @param {Run[]} runs */
 export const textOf = (runs) => runs.map(({ text }) => text).join("");
 
-/** Returns the visible text. Of a line with carriage returns, that is the last part with any. @param {string} raw */
-export function runsOf(raw) {
+/** Returns the visible text. @param {string} raw */
+export const runsOf = (raw) => joined(linesOf(raw));
+
+/** Returns the visible lines. Of one with carriage returns, that is the last part with any text. @param {string} raw */
+export function linesOf(raw) {
   /** @type {Style} */
   let style = {};
-  const run = (/** @type {string} */ text) => ({ text, look: Object.values(style).filter(Boolean).join(" ") });
+  let look = "";
   const read = (/** @type {string} */ part) => part.split(SEQUENCE).flatMap((piece, place) => {
-    if (place % 2 === 0) return piece ? [run(piece)] : [];
+    if (place % 2 === 0) return piece ? { text: piece, look } : [];
     if (/^\[[\d;:]*m$/.test(piece)) style = changed(style, piece.slice(1, -1));
+    look = Object.values(style).filter(Boolean).join(" ");
     return [];
   });
   const visible = (/** @type {string} */ line) => line.split("\r").map(read).findLast((runs) => runs.length) ?? [];
-  return joined(raw.split("\n").flatMap((line) => [...visible(line), run("\n")]).slice(0, -1));
+  const lines = raw.split("\n").map((line) => [...visible(line), { text: "\n", look }]);
+  lines.at(-1)?.pop();
+  return lines;
 }
 
-/** Joins the neighbours that look the same. @param {Run[]} runs */
-function joined(runs) {
+/** Returns lines as the fewest runs. @param {Run[][]} lines */
+export function joined(lines) {
   /** @type {Run[]} */
   const all = [];
-  for (const run of runs) {
+  for (const run of lines.flat()) {
     const last = all.at(-1);
     if (last?.look === run.look) last.text += run.text;
-    else all.push(run);
+    else all.push({ ...run });
   }
   return all;
 }

@@ -56,7 +56,8 @@ export class Log {
 
   /** Doubles the kept output with earlier bytes. */
   async grow() {
-    const [start, earlier] = [this.start, []];
+    const { start } = this;
+    const earlier = [];
     const wanted = Math.max(0, start - this.#size);
     for (let offset = wanted; offset < start;) {
       const part = await this.#read(`offset=${offset}`);

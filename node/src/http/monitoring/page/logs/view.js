@@ -1,16 +1,19 @@
 // The view of the output of an attempt, with a search and a download.
 //
 // An output has many elements. So a refresh of the page leaves them alone, and the view draws itself after a change.
+// It makes only those blocks of lines anew that have changed.
 
 import { reason } from "./api.js";
 import { marked, terminal } from "./colours.js";
 import { button, h, remark, show, warning } from "./dom.js";
-import { runsOf, textOf } from "./escapes.js";
+import { joined, linesOf, textOf } from "./escapes.js";
 import { Log } from "./log.js";
 import { counted, number } from "./words.js";
 
 /** Maximum time for which a refresh waits for the output, in milliseconds. The node that has it may be down. */
 const WAIT_MAX = 500;
+/** Number of lines in a block, as in logs.css. */
+const BLOCK = 100;
 /** Maximum number of marks on each side of the current match. */
 const MARKS_MAX = 500;
 /** Time in which the browser must begin to save a download, in milliseconds. */
@@ -33,9 +36,11 @@ customElements.define("log-view", class extends HTMLElement {
 });
 
 class Viewer {
-  /** @type {import("./escapes.js").Run[]} */
-  #runs = [];
-  /** @type {import("./colours.js").Match[]} */
+  /** @type {import("./escapes.js").Run[][]} */
+  #blocks = [];
+  /** The positions between which the blocks lie in the output. */
+  #range = { start: 0, end: 0 };
+  /** @type {(import("./colours.js").Match & {block: number})[]} */
   #matches = [];
   /** The place of the current match. */
   #current = 0;
@@ -68,18 +73,22 @@ class Viewer {
     this.#current = (this.#current + step + this.#matches.length) % Math.max(1, this.#matches.length);
     this.#draw();
     const [box, mark] = [this.#element("pre"), this.#element("mark[aria-current]")];
-    if (box && mark) box.scrollTop = mark.offsetTop - box.clientHeight / 2;
+    if (box && mark) box.scrollTop += topOf(mark) - topOf(box) - box.clientHeight / 2;
   }
 
   #read() {
-    this.#runs = runsOf(this.log.text());
+    const lines = linesOf(this.log.text());
+    this.#blocks = Array.from({ length: Math.ceil(lines.length / BLOCK) }, (_, place) =>
+      joined(lines.slice(place * BLOCK, (place + 1) * BLOCK)));
+    this.#range = { start: this.log.start, end: this.log.end };
     this.#find();
   }
 
   #find() {
     const pattern = new RegExp(this.#query.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "giu");
-    const found = this.#query ? textOf(this.#runs).matchAll(pattern) : [];
-    this.#matches = Array.from(found, ({ 0: text, index }) => ({ from: index, until: index + text.length }));
+    this.#matches = (this.#query ? this.#blocks : []).flatMap((runs, block) =>
+      Array.from(textOf(runs).matchAll(pattern), ({ 0: text, index }) =>
+        ({ block, from: index, until: index + text.length })));
     if (this.#current >= this.#matches.length) this.#current = 0;
   }
 
@@ -111,16 +120,28 @@ class Viewer {
     const [root, old] = [this.#element(""), this.#element("pre")];
     if (!root) return;
     const isAtEnd = !old || (!this.#matches.length && old.scrollHeight - old.scrollTop - old.clientHeight < 2);
-    const near = this.#matches.slice(Math.max(0, this.#current - MARKS_MAX), this.#current + MARKS_MAX);
     const { error, hasAnswer, start, end } = this.log;
     show(root, [
       start < end && this.#tools(),
-      start < end && terminal("Output", marked(this.#runs, near, this.#matches[this.#current])),
+      start < end && terminal("Output", this.#text()),
       hasAnswer ? remark(describe(this.log)) : !error && remark("Loading …"),
       error && remark(error), this.#error && warning(this.#error),
     ]);
     const box = this.#element("pre");
     if (box && isAtEnd) box.scrollTop = box.scrollHeight;
+  }
+
+  /** Returns the blocks. An empty one stands for a block that the page has already. */
+  #text() {
+    const [drawn, current] = [this.#element("samp")?.children, this.#matches[this.#current]];
+    const near = this.#matches.slice(Math.max(0, this.#current - MARKS_MAX), this.#current + MARKS_MAX);
+    return this.#blocks.map((runs, place) => {
+      const marks = near.filter(({ block }) => block === place);
+      const end = place === this.#blocks.length - 1 && this.#range.end;
+      const key = JSON.stringify([this.#range.start, end, marks, marks.indexOf(current)]);
+      const isDrawn = drawn?.[place]?.getAttribute("data-key") === key;
+      return h("span", { "data-key": key, "data-own": true }, !isDrawn && marked(runs, marks, current));
+    });
   }
 
   #tools() {
@@ -153,6 +174,9 @@ class Viewer {
     return this === shown ? document.querySelector(`log-view[data-key=${CSS.escape(this.name)}] ${selector}`) : null;
   }
 }
+
+/** @param {Element} element */
+const topOf = (element) => element.getBoundingClientRect().top;
 
 /** @param {Log} log */
 const extent = ({ start, end }) => `the last ${counted(end - start, "byte")}`;
