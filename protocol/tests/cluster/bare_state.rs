@@ -2,6 +2,7 @@
 //! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
 
 mod hooks;
+mod inputs;
 mod prefixes;
 mod retries;
 mod schedules;
@@ -65,6 +66,7 @@ impl Player for BareState {
                 self.play_hook(&words);
                 assert!(restored(self.state.image()) == self.state, "a snapshot differs after `{line}`");
             }
+            "complete" => self.play_complete(&words),
             "schedule" => self.play_schedule(&words),
             "prefix" => {
                 self.play_prefix(&words);

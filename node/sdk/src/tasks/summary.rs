@@ -1,8 +1,4 @@
 //! The summary of a task: one line that tells it from the others of its kind.
-//!
-//! # Invariants
-//!
-//! * The summary of a command has only its words. The environment and stdin may hold secrets.
 
 use std::ffi::OsString;
 
@@ -11,7 +7,7 @@ use api::text::truncated;
 use api::types::Schedule;
 use protocol::access::EXEC;
 use protocol::state::TaskDetails;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use crate::handler::word::Word;
 
@@ -27,10 +23,9 @@ pub fn of(task: &TaskDetails) -> Option<String> {
     Some(text.replace(is_control, " "))
 }
 
-/// Returns the command in the beginning of an order, followed by `...` if it is cut.
-fn command_line(order: &[u8]) -> Option<String> {
-    let mut json = CutJson(order);
-    json.enter_field("command")?;
+/// Returns the command in the beginning of a JSON array of words, followed by `...` if it is cut.
+fn command_line(array: &[u8]) -> Option<String> {
+    let mut json = CutJson(array);
     json.skip(b'[')?;
     let mut words = Vec::new();
     while let Some(Word(word)) = json.take::<Word>() {
@@ -50,17 +45,6 @@ fn command_line(order: &[u8]) -> Option<String> {
 struct CutJson<'a>(&'a [u8]);
 
 impl CutJson<'_> {
-    /// Reads an object up to the value of this field.
-    fn enter_field(&mut self, name: &str) -> Option<()> {
-        self.skip(b'{')?;
-        while self.take::<String>()? != name {
-            self.skip(b':')?;
-            self.take::<IgnoredAny>()?;
-            self.skip(b',')?;
-        }
-        self.skip(b':')
-    }
-
     /// Reads this punctuation, if it comes next.
     fn skip(&mut self, mark: u8) -> Option<()> {
         self.0 = self.0.trim_ascii_start().strip_prefix(&[mark])?;
@@ -97,31 +81,29 @@ mod tests {
     use rand::seq::IndexedRandom as _;
 
     use super::*;
-    use crate::handler::exec::Order;
 
     #[test]
     fn a_cut_word_keeps_its_whole_characters() {
-        for (order, line) in [
-            (r#"{"command":["sh","-c","echo hi"],"env":{"A":"#, Some("sh -c 'echo hi'")),
-            (r#"{"command":["sh","-c","echo h\ud83e\udd8"#, Some("sh -c 'echo h'...")),
-            (r#"{"command":["sh",""#, Some("sh...")),
+        for (array, line) in [
+            (r#"["sh","-c","echo hi"]"#, Some("sh -c 'echo hi'")),
+            (r#"["sh","-c","echo h\ud83e\udd8"#, Some("sh -c 'echo h'...")),
+            (r#"["sh",""#, Some("sh...")),
             (r#"{"env":{"command":["a"]},"#, None),
         ] {
-            assert_eq!(command_line(order.as_bytes()).as_deref(), line, "{order}");
+            assert_eq!(command_line(array.as_bytes()).as_deref(), line, "{array}");
         }
     }
 
     #[test]
-    fn any_beginning_of_an_order_shows_a_beginning_of_its_command() {
+    fn any_beginning_of_an_array_shows_a_beginning_of_its_command() {
         let words = [r#""ls""#, r#" "a b" "#, r#""\"],""#, r#""ü\\""#, r#""\ud83e\udd80""#, r#"{"base64":"/w=="}"#];
-        let others = ["", r#""timeout_ms":7,"#, r#" "env": {"command": "secret"}, "#];
         let mut random = StdRng::seed_from_u64(1);
         let mut draw = |parts: &[&'static str]| *parts.choose(&mut random).unwrap();
         for _ in 0..100 {
             let command = [draw(&words), draw(&words), draw(&words)].join(",");
-            let text = format!(r#"{{{}"command": [{command}],"stdin":"secret"}}"#, draw(&others));
-            let order: Order = serde_json::from_str(&text).unwrap();
-            let whole = Schedule::command_line(order.command.iter().map(|word| &word.0));
+            let text = format!("[{command}]");
+            let all: Vec<Word> = serde_json::from_str(&text).unwrap();
+            let whole = Schedule::command_line(all.iter().map(|word| &word.0));
             assert_eq!(command_line(text.as_bytes()).as_ref(), Some(&whole));
             for line in (0..text.len()).filter_map(|end| command_line(&text.as_bytes()[..end])) {
                 let is_start = |start: &str| whole.replace('\'', "").starts_with(&start.replace('\'', ""));

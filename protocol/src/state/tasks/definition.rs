@@ -119,7 +119,7 @@ numbered! {
         37, V9 => pub is_begun_run: bool,
         /// The GPUs that the grants of its last attempts have named, by their numbers. The state sets it.
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
-        /// The first bytes of the input that a done command has lost (D53). The state sets it, and no answer has it here.
+        /// The beginning of the words of a done command, in JSON (D53). The state sets it, and no answer has it here.
         41, V9 => pub input_start: Option<Box<[u8]>>,
     }
 }

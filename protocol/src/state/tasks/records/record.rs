@@ -5,6 +5,7 @@
 //! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
 //! * History, stored attempts and texts are bounded, however many attempts a task has.
 
+mod command;
 pub(in crate::state::tasks) mod endings;
 
 use std::cmp::Reverse;
@@ -229,7 +230,9 @@ impl Record {
 
     /// Returns the part of its input that lists show.
     pub(in crate::state::tasks) fn input_start(&self) -> Option<Box<[u8]>> {
-        self.spec.payload.chunks(MAX_LINE).next().map(Box::from)
+        let input = &self.spec.payload[..];
+        let shown = if self.spec.kind == EXEC { command::words(input)? } else { input };
+        shown.chunks(MAX_LINE).next().map(Box::from)
     }
 
     /// Returns the schedule that has submitted it.
@@ -413,7 +416,7 @@ impl Record {
         Arc::new(TaskSpec { retries, timeout, backoff, ..self.spec().clone() })
     }
 
-    /// Copies the beginning of the input to the options, because the kind of a command does not say what has run (D53).
+    /// Copies the first words of a command to the options, because its kind does not say what has run (D53).
     fn keep_input_start(&mut self) {
         self.options = Options { input_start: self.input_start(), ..self.options.unpack() }.into();
     }

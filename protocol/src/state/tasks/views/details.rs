@@ -77,7 +77,8 @@ numbered! {
         35, V9 => pub needs_resume: bool,
         /// True if it waits, and its job is paused.
         36, V9 => pub is_job_paused: bool,
-        /// The first 256 bytes of its input, also of a done command. Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        /// The first 256 bytes of its input. For a command, also a done one, those of the JSON array of its words.
+        /// Only with [`TaskPart::Row`] and [`TaskPart::View`].
         37, V9 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
         38, V9 => pub has_children: bool,
