@@ -53,6 +53,22 @@ fn permits_follow_the_priority_and_the_pause_of_a_job() {
 }
 
 #[test]
+fn a_priority_reaches_large_inputs_in_smaller_portions() {
+    let mut world = limited();
+    world.change_job(JobAction::Open(Box::default()));
+    for first in 1..=2 {
+        let spec = TaskSpec::new("a", vec![0_u8; bounds::MAX_PAGE_BYTES / 2 + 1]);
+        world.change_job(JobAction::Add { first, tasks: vec![JobTask::new(spec.into(), "")] });
+    }
+    let priorities = |world: &mut World| [1, 2].map(|id| world.details(TaskId(id)).definition.spec.priority);
+    world.set_job(JobSetting::Priority(5));
+    assert_eq!(priorities(&mut world), [5, 0]);
+    world.reload();
+    world.expire();
+    assert_eq!(priorities(&mut world), [5, 5]);
+}
+
+#[test]
 fn members_that_wait_for_a_limit_or_a_key_take_no_place_in_their_job() {
     let mut with_key = under(&["free"]);
     with_key.limits.one_per = Some("k".into());

@@ -7,7 +7,7 @@ use super::records::{Job, Phase};
 use super::upload::Allowance;
 use super::{JobSetting, JobSettings, Jobs, PORTION, require};
 use crate::mutants::{Bug, is_on};
-use crate::state::bounds::MAX_KEEP;
+use crate::state::bounds::{MAX_KEEP, fitting_page};
 use crate::state::tasks::Tasks;
 use crate::state::{ClusterChange, RefusalCode, Refused, Step};
 use crate::types::{JobId, TaskId};
@@ -34,14 +34,16 @@ impl Tasks {
         let job = &self.jobs.records[&id];
         let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
         let numbers = self.jobs.numbers((id, first), &[Phase::Pending, Phase::Running], most + 1);
-        for &number in numbers.iter().take(most) {
-            let task = self.jobs.members[&(id, number)].task;
+        let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
+        // The hash of each input is computed again, so their sizes bound the portion, too.
+        let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));
+        for &task in &tasks {
             // A newer task has this priority already, or the one that its retry has chosen.
             if task <= last_old && !is_on(Bug::KeepsOldPriority) {
                 self.set_priority(task, priority, step);
             }
         }
-        self.jobs.set_priority_cursor(id, numbers.get(most).map(|&next| (next, last_old)));
+        self.jobs.set_priority_cursor(id, numbers.get(tasks.len()).map(|&next| (next, last_old)));
     }
 
     fn set_priority(&mut self, id: TaskId, priority: i32, step: &mut Step<'_>) {
