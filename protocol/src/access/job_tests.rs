@@ -55,8 +55,8 @@ fn a_submitter_destroys_no_command_of_a_job() {
         let state = state_after([on("job", open), on("job", add(kind))]);
         let job = JobView::try_from(state.query(&Query::Jobs(JobQuery::Job(JobRef::new("job", None))))).unwrap();
         for (action, needs_operator) in [
-            (JobAction::Remove, kind == EXEC),
-            (keep(0), kind == EXEC),
+            (JobAction::Remove, kind == EXEC || hook == EXEC),
+            (keep(0), kind == EXEC || hook == EXEC),
             (other_hook, hook == EXEC),
             (JobAction::Configure(vec![JobSetting::OnFailure(None)]), hook == EXEC),
             (keep(30), false),

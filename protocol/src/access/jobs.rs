@@ -30,16 +30,18 @@ pub fn judge_job(access: &Access, action: &JobAction, job: &JobView) -> Result<(
 }
 
 fn destroys_command(action: &JobAction, JobView { kinds, settings, .. }: &JobView) -> bool {
+    let hook_is_command = settings.on_failure.as_ref().is_some_and(|hook| hook.task.spec.kind == EXEC);
+    let has_command = hook_is_command || kinds.contains(EXEC);
     let destroys = |change: &JobSetting| match change {
-        JobSetting::OnFailure(_) => settings.on_failure.as_ref().is_some_and(|hook| hook.task.spec.kind == EXEC),
+        JobSetting::OnFailure(_) => hook_is_command,
         // A shorter time removes the job, too.
         JobSetting::Keep(keep) => {
-            kinds.contains(EXEC) && keep.unwrap_or(JobSettings::KEEP) < settings.keep.unwrap_or(JobSettings::KEEP)
+            has_command && keep.unwrap_or(JobSettings::KEEP) < settings.keep.unwrap_or(JobSettings::KEEP)
         }
         _ => false,
     };
     match action {
-        JobAction::Remove => kinds.contains(EXEC),
+        JobAction::Remove => has_command,
         JobAction::Configure(changes) => changes.iter().any(destroys),
         _ => false,
     }
