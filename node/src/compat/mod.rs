@@ -3,7 +3,7 @@
 pub(crate) mod timekeeper;
 
 use api::diagnostic::{Code, Diagnostic};
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderName};
 use protocol::replica::Status;
 use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
@@ -55,15 +55,17 @@ pub(crate) fn no_tree() -> Diagnostic {
         .hint("upgrade all nodes to release 0.3.0 or later to raise the cluster version")
 }
 
-/// Refuses a backup to a command line before release 0.9.0, which would discard it and advise to try again. Such a program
-/// sends a time limit, but no `User-Agent`.
+/// Refuses a backup to the command line of release 0.8.0, which would discard it and advise to try again.
+///
+/// That program does not name itself. Any other client can save the file, so only its exact headers count, in their order.
 pub(crate) fn check_backup_client(headers: &HeaderMap, version: Version) -> Result<(), Diagnostic> {
-    if version < Version::V9 || headers.contains_key(header::USER_AGENT) || !headers.contains_key("x-timeout-ms") {
+    let names = headers.keys().map(HeaderName::as_str).filter(|name| !matches!(*name, "authorization" | "x-stale"));
+    if version < Version::V9 || names.ne(["x-timeout-ms", "accept-encoding", "host"]) {
         return Ok(());
     }
     Err(Diagnostic::new(
         Code::Invalid,
         format!("this program is too old to save a backup of cluster version {}", version.0),
     )
-    .hint("upgrade `tenure` on this machine to release 0.9.0 or later; any other program must send a User-Agent"))
+    .hint("upgrade `tenure` on this machine to release 0.9.0 or later"))
 }

@@ -40,10 +40,18 @@ async fn a_backup_is_the_whole_state_or_no_backup() {
 }
 
 #[tokio::test]
-async fn an_old_command_line_is_told_to_upgrade() {
+async fn only_an_old_command_line_is_told_to_upgrade() {
     let fixture = fixture();
     fixture.toy.upgrade();
-    let head = "Host: localhost\r\nX-Timeout-Ms: 5000\r\nConnection: close";
-    let answer = fixture.raw(format!("GET /v1/backup HTTP/1.1\r\n{head}\r\n\r\n")).await;
-    assert!(answer.contains("upgrade `tenure`"), "{answer}");
+    for (head, status) in [
+        ("x-timeout-ms: 5000\r\naccept-encoding: identity\r\nhost: localhost", "400"),
+        // Python's `http.client`, and Node's `http`.
+        ("Host: localhost\r\nAccept-Encoding: identity\r\nX-Timeout-Ms: 5000", "200"),
+        ("X-Timeout-Ms: 5000\r\nHost: localhost\r\nConnection: close", "200"),
+    ] {
+        // This version closes the connection without a further header.
+        let answer = fixture.raw(format!("GET /v1/backup HTTP/1.0\r\n{head}\r\n\r\n")).await;
+        assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
+        assert_eq!(answer.contains("upgrade `tenure`"), status != "200", "{answer}");
+    }
 }
