@@ -114,31 +114,53 @@ pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> 
         return Ok(());
     }
     let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
-    let (mut count, mut lingering, mut before) = (0, 0, None);
-    while count <= DEAD_MAX && lingering < LINGERING_MAX {
+    let (mut counts, mut lingering, mut before) = (DeadCounts::default(), 0, None);
+    while counts.recent <= DEAD_MAX && lingering < LINGERING_MAX {
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;
         let ids = Vec::from_iter(page.tasks.iter().map(|task| task.id));
         for task in client.describe(&ids).await?.iter().flatten() {
             lingering += u64::from(task.definition.options.is_lingering);
-            count += u64::from(is_problem(task));
+            counts.add(task);
         }
-        let Some(last) = page.next else { break };
-        before = Some(last);
+        before = page.next;
+        if before.is_none() {
+            break;
+        }
     }
-    let tasks = match count {
-        0 => return Ok(()),
-        1..=DEAD_MAX => counted(count, "recent dead task"),
-        _ => format!("more than {DEAD_MAX} recent dead tasks"),
-    };
-    let message = format!("{tasks}, failed or lost without a replay");
-    let hint = "`tenure task dead ls --by-error` shows why; replay or drop them";
-    report.add(warning(ProblemCode::DeadTasks, "", message, hint));
+    if let Some(message) = counts.message(before.is_some()) {
+        let hint = "`tenure task dead ls --by-error` shows why; replay or drop them";
+        report.add(warning(ProblemCode::DeadTasks, "", message, hint));
+    }
     Ok(())
 }
 
-/// Returns true if a dead task counts. One that lingers would keep the warning up for days.
-fn is_problem(task: &TaskDetails) -> bool {
-    dead_tasks::is_listed(task) && !task.definition.options.is_lingering
+/// The numbers of the tasks in the list of dead tasks.
+#[derive(Default)]
+struct DeadCounts {
+    recent: u64,
+    /// Tasks that linger. They cause no warning, which would stay up for days.
+    older: u64,
+}
+
+impl DeadCounts {
+    fn add(&mut self, task: &TaskDetails) {
+        let count = if task.definition.options.is_lingering { &mut self.older } else { &mut self.recent };
+        *count += u64::from(dead_tasks::is_listed(task));
+    }
+
+    /// Returns the text of the warning, if there is one. `is_cut` says that the search has left out earlier tasks.
+    fn message(&self, is_cut: bool) -> Option<String> {
+        let mut tasks = match self.recent {
+            0 => return None,
+            1..=DEAD_MAX => counted(self.recent, "recent dead task"),
+            _ => format!("more than {DEAD_MAX} recent dead tasks"),
+        };
+        if self.older > 0 {
+            tasks =
+                format!("{tasks} and {}{}", if is_cut { "at least " } else { "" }, counted(self.older, "older one"));
+        }
+        Some(format!("{tasks}, failed or lost without a replay"))
+    }
 }
 
 /// The name of the checks that need a survey.
@@ -160,8 +182,12 @@ mod tests {
     #[test]
     fn a_dead_task_is_a_problem_only_for_its_keep_time() {
         let mut task = TaskDetails::new(TaskId(1), TaskStage::Failed, TaskSpec::new("mail", "").into());
-        assert!(is_problem(&task));
-        task.definition.options.is_lingering = true;
-        assert!(!is_problem(&task));
+        let (mut counts, both) =
+            (DeadCounts::default(), "1 recent dead task and 1 older one, failed or lost without a replay");
+        for (is_lingering, message) in [(true, None), (false, Some(both))] {
+            task.definition.options.is_lingering = is_lingering;
+            counts.add(&task);
+            assert_eq!(counts.message(false).as_deref(), message);
+        }
     }
 }
