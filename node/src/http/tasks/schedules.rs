@@ -74,6 +74,8 @@ async fn configure(
         Diagnostic::new(Code::Invalid, format!("invalid settings: {error}"))
             .hint(r#"send for example {"set": {"cron": "0 3 * * *"}, "clear": ["on_failure"]}"#)
     })?;
+    // An observer reads the schedule without its command, and would get an error about that.
+    admission::allow_write(&state::Operation::Schedule(state::ScheduleOperation::Remove(name.clone())))?;
     let (edit, client) = (Edit::new(&state, request).await?, state.client(&headers));
     for _ in 0..EDITS_MAX {
         let mut found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;

@@ -513,6 +513,12 @@ async fn a_team_neither_sees_nor_starts_another_kind_through_a_job_with_its_name
 }
 
 #[tokio::test]
+async fn the_role_is_checked_before_the_settings_of_a_schedule() {
+    let request = r#"POST /v1/schedules/alpha.nightly/settings {"set": {"exec": {"folder": "/"}}}"#;
+    assert_eq!(status(&TwoTeams::new().await.send(Observer, request).await), 403);
+}
+
+#[tokio::test]
 async fn a_team_sees_its_own_quota_and_is_sent_to_an_operator() {
     let teams = TwoTeams::new().await;
     for prefix in ["alpha.", "bravo."] {
