@@ -44,7 +44,7 @@ async fn only_an_old_command_line_is_told_to_upgrade() {
     let fixture = fixture();
     fixture.toy.upgrade();
     for (head, status) in [
-        ("x-timeout-ms: 5000\r\naccept-encoding: identity\r\nhost: localhost", "400"),
+        ("x-timeout-ms: 5000\r\naccept-encoding: identity\r\nhost: localhost", "422"),
         // Python's `http.client`, and Node's `http`.
         ("Host: localhost\r\nAccept-Encoding: identity\r\nX-Timeout-Ms: 5000", "200"),
         ("X-Timeout-Ms: 5000\r\nHost: localhost\r\nConnection: close", "200"),
