@@ -44,7 +44,7 @@ export async function history({ query, status, go, refresh }) {
     conditions("history", filter, names, go),
     h("section", { class: "tasks" },
       withGaps(["Task", "Command", ...OUTCOME, "About"], rows, found), pages("#/history", query, "before", found.next),
-      h("p", { class: "dim" }, "Tasks that wait or run are in ",
+      h("p", { class: "dim" }, "Tasks that wait or run, with their ended children, are in ",
         h("a", { href: address("tasks", filterOf(query, CONDITIONS)) }, "Tasks"), ".")),
   ];
 }
