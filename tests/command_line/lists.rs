@@ -63,6 +63,7 @@ fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
     let cluster = TestCluster::of_any_size();
     let first = lines(&cluster, "submit resize --queue").concat();
     let follower = lines(&cluster, &format!("submit resize --queue --after {first}")).concat();
+    assert!(lines(&cluster, "ps -o jsonl")[0].contains(&format!(r#""after":["{first}"]"#)));
     lines(&cluster, "submit report --queue");
     lines(&cluster, "schedule add nightly --cron @yearly --kind report --queue");
     let run = lines(&cluster, "schedule run nightly");
@@ -72,6 +73,19 @@ fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
     assert_eq!(lines(&cluster, "cancel --kind resize -o name"), [follower, first]);
     assert_eq!(lines(&cluster, "cancel --schedule nightly -o name"), run);
     assert_eq!(lines(&cluster, "cancel --all"), ["cancelled tasks: 1"]);
+}
+
+#[test]
+fn conditions_spare_hooks_and_undo_tasks() {
+    let cluster = TestCluster::of_any_size();
+    lines(&cluster, "submit exec --retries 0 --queue --on-failure-kind notify -- false");
+    cluster.until("the hook waits", || lines(&cluster, "ps --kind notify -o name").len() == 1);
+    let script = format!("'{BINARY}' step pay --undo 'exec sleep 600' -- true; exit 3");
+    cluster.ended(&cluster.submit(NewTask { retries: Some(0), ..shell(&script) }));
+    cluster.until("the undo task exists", || lines(&cluster, "ps -o name").len() == 2);
+    let answer = ask(&cluster, &["cancel", "--all"]);
+    assert!(out(&answer) == "cancelled tasks: 0" && err(&answer).contains("go on: 2"), "{answer:?}");
+    lines(&cluster, &format!("cancel {}", lines(&cluster, "ps -o name").join(" ")));
 }
 
 #[test]

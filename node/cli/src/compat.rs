@@ -40,6 +40,11 @@ pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> 
     Ok(KnownFields::of(cluster).await?.places)
 }
 
+/// Returns true if the rows of lists have [`Task::is_cleanup`] and [`Task::after`].
+pub(crate) async fn lists_relations(cluster: &Cluster) -> Result<bool, Diagnostic> {
+    Ok(cluster.fetch(status::STATUS.at(())).await?.version >= Some(Version::V9.0))
+}
+
 /// Returns a command without the fields that nodes before cluster version 5 refuse.
 pub(crate) fn for_older_nodes(order: &Order) -> Order {
     let mut order = Order { keep_background: false, crontab: None, ..order.clone() };

@@ -39,6 +39,8 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
     task.queued_signals = (details.queued_signals > 0).then_some(details.queued_signals);
     task.is_closing = details.is_closing && task.is_final;
     (task.is_child, task.has_children) = (options.is_child, details.has_children);
+    task.is_cleanup = details.is_cleanup && !task.is_final;
+    task.after = details.plan.iter().flat_map(|plan| &plan.after).map(ToString::to_string).collect();
     if task.state == TaskState::Pending {
         task.waits_for = details.awaited_step.as_deref().map(|record| Box::new(Step::new(record, calendar)));
         task.also_waits_for.clone_from(&details.also_awaited);
@@ -65,9 +67,8 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());
-    if let Some(PlanView { start, deadline, after, .. }) = details.plan {
+    if let Some(PlanView { start, deadline, .. }) = details.plan {
         task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
         task.deadline_ms = deadline.map(|deadline| deadline.0);
-        task.after = after.iter().map(ToString::to_string).collect();
     }
 }

@@ -59,7 +59,7 @@ pub struct Task {
     /// The date of `not_before_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_before_at: Option<String>,
-    /// The tasks that have to end before this one starts. Only in the answer about a single task.
+    /// The tasks that have to end before this one starts. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
     /// The time by which the task must have ended. Only in the answer about a single task.
@@ -119,6 +119,9 @@ pub struct Task {
     /// True if its steps have children. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_children: bool,
+    /// True if it has not ended, and is a hook, an undo task or a descendant of one. Shown like `has_children`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cleanup: bool,
     /// The id of the task that has submitted it. Shown in lists, and with `options`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,

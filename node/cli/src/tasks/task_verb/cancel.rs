@@ -5,8 +5,10 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
 use api::types::{CancelTask, Task, TasksQuery};
+use futures_util::future::join_all;
 use serde_json::json;
 
+use crate::compat;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::tasks::task::show;
@@ -16,7 +18,7 @@ use crate::tasks::task_name::misses::Misses;
 /// Flags of `task cancel`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The ids or once keys, in the order in which the tasks are cancelled
+    /// The ids or once keys, in the order in which the tasks are cancelled; hooks and undo tasks must be named here
     #[arg(
         value_name = "TASK",
         required_unless_present_any = ["kind", "job", "schedule", "all"],
@@ -32,7 +34,7 @@ pub struct Args {
     /// Those of this schedule; `tenure schedule pause` prevents further runs
     #[arg(long, value_parser = parse::name, value_name = "NAME")]
     schedule: Option<String>,
-    /// All waiting and running tasks, also those of other users, hooks and undo tasks
+    /// All waiting and running tasks, also those of other users
     #[arg(long, conflicts_with_all = ["kind", "job", "schedule"])]
     all: bool,
     /// Reason, which is shown with the task
@@ -42,82 +44,115 @@ pub struct Args {
 
 pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let Args { tasks, kind, job, schedule, all, reason } = args;
-    let (cluster, output) = (&frame.cluster()?, &frame.output);
-    let mut cancellation = Cancellation { cluster, output, request: CancelTask { reason }, count: 0 };
+    let (cluster, output, request) = (&frame.cluster()?, &frame.output, &CancelTask { reason });
     if !all && kind.is_none() && job.is_none() && schedule.is_none() {
-        return cancellation.named(&tasks).await;
+        return cancel_named(&tasks, request, cluster, output).await;
     }
-    let result = cancellation.matching(TasksQuery { kind, job, schedule, ..TasksQuery::default() }).await;
-    let count = cancellation.count;
-    result.map_err(|error| match count {
-        0 => error,
-        _ => error.cause(format!("{count} tasks were cancelled before this error")),
-    })?;
+    let (targets, spared) = find(TasksQuery { kind, job, schedule, ..TasksQuery::default() }, cluster).await?;
+    let count = cancel_found(&targets, request, cluster, output).await?;
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(json!({ "cancelled": count })),
+        Format::Json | Format::Jsonl => output.json(json!({ "cancelled": count, "spared": spared })),
         Format::Name => {}
         Format::Table | Format::Wide => output.line(format!("cancelled tasks: {count}")),
+    }
+    if spared > 0 {
+        output.note(format!("hooks and undo tasks that go on: {spared}; to cancel one, name its id"));
     }
     Ok(())
 }
 
-struct Cancellation<'a> {
-    cluster: &'a Cluster,
-    output: &'a Output,
-    request: CancelTask,
-    /// The number of matching tasks that are cancelled.
-    count: u64,
+/// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
+async fn cancel_named(
+    tasks: &[TaskName],
+    request: &CancelTask,
+    cluster: &Cluster,
+    output: &Output,
+) -> Result<(), Diagnostic> {
+    let mut misses = Misses::default();
+    for task in tasks {
+        let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(cluster).await?, request).await };
+        match cancelled.await {
+            Ok(cancelled) => show(&cancelled, None, &[], output),
+            Err(error) => misses.add(error, output)?,
+        }
+    }
+    misses.end()
 }
 
-impl Cancellation<'_> {
-    /// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
-    async fn named(&self, tasks: &[TaskName]) -> Result<(), Diagnostic> {
-        let (cluster, mut misses) = (self.cluster, Misses::default());
-        for task in tasks {
-            let cancelled =
-                async { cluster.call(task::CANCEL.document(), &task.id(cluster).await?, &self.request).await };
-            match cancelled.await {
-                Ok(cancelled) => show(&cancelled, None, &[], self.output),
-                Err(error) => misses.add(error, self.output)?,
+/// A task that meets the conditions.
+struct Target {
+    id: String,
+    after: Vec<String>,
+    parent: Option<String>,
+}
+
+impl Target {
+    fn may_wait_for(&self, other: &Self) -> bool {
+        self.after.contains(&other.id) || other.parent.as_ref() == Some(&self.id)
+    }
+}
+
+/// Returns the unfinished tasks that meet the conditions, and the number of hooks and undo tasks that it has left out.
+///
+/// A task comes before those that it waits for, because it would fail without them. So the newest is first, but a child
+/// follows its parent.
+async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<Target>, u64), Diagnostic> {
+    if !compat::lists_relations(cluster).await? {
+        return Err(Diagnostic::new(Code::Invalid, "cancelling by conditions needs cluster version 9")
+            .hint("upgrade all nodes, name the tasks, or use `tenure task purge` for those that wait"));
+    }
+    let query = TasksQuery { newest: true, state: Some("pending,assigned".into()), ..conditions };
+    let mut pages = cluster.pages(task::LIST, query.clone(), u32::MAX);
+    let (mut targets, mut children, mut spared) = (Vec::new(), Vec::new(), 0);
+    while let Some(page) = pages.next().await? {
+        for task in page.tasks.into_iter().filter(|task| meets(task, &query)) {
+            let target = Target { id: task.id, after: task.after, parent: task.parent };
+            if task.is_cleanup {
+                spared += 1;
+            } else if task.is_child {
+                children.push(target);
+            } else {
+                targets.push(target);
             }
         }
-        misses.end()
     }
+    targets.extend(children.into_iter().rev());
+    Ok((targets, spared))
+}
 
-    /// Cancels the unfinished tasks that meet the conditions, and none that is submitted meanwhile.
-    ///
-    /// A task goes before those that it waits for, because it would fail without them. So the newest is first, but a
-    /// child follows its parent.
-    async fn matching(&mut self, conditions: TasksQuery) -> Result<(), Diagnostic> {
-        let query = TasksQuery { newest: true, state: Some("pending,assigned".into()), ..conditions };
-        let (mut pages, mut children) = (self.cluster.pages(task::LIST, query.clone(), u32::MAX), Vec::new());
-        while let Some(page) = pages.next().await? {
-            for task in page.tasks.into_iter().filter(|task| meets(task, &query)) {
-                if task.is_child {
-                    children.push(task.id);
-                } else {
-                    self.unless_ended(&task.id).await?;
-                }
+/// Cancels those of the tasks that have not ended meanwhile, and returns their number.
+async fn cancel_found(
+    mut targets: &[Target],
+    request: &CancelTask,
+    cluster: &Cluster,
+    output: &Output,
+) -> Result<u64, Diagnostic> {
+    let mut count = 0;
+    while !targets.is_empty() {
+        let (batch, rest) = targets.split_at(batch_len(targets));
+        let calls = batch.iter().map(|target| cluster.call(task::CANCEL, target.id.as_str(), request));
+        let mut failure: Option<Diagnostic> = None;
+        for answer in join_all(calls).await {
+            count += u64::from(answer.is_ok());
+            match answer {
+                Ok(task) if output.format() == Format::Name => output.line(&task.id),
+                Err(error) if !matches!(error.code, Code::Ended | Code::NotFound) => failure = Some(error),
+                _ => {}
             }
         }
-        for child in children.iter().rev() {
-            self.unless_ended(child).await?;
+        if let Some(error) = failure {
+            return Err(error.cause(format!("tasks that were cancelled before this error: {count}")));
         }
-        Ok(())
+        output.status(&format!("{count} tasks cancelled so far"));
+        targets = rest;
     }
+    Ok(count)
+}
 
-    async fn unless_ended(&mut self, id: &str) -> Result<(), Diagnostic> {
-        match self.cluster.call(task::CANCEL, id, &self.request).await {
-            Ok(_) => self.count += 1,
-            Err(error) if matches!(error.code, Code::Ended | Code::NotFound) => return Ok(()),
-            Err(error) => return Err(error),
-        }
-        if self.output.format() == Format::Name {
-            self.output.line(id);
-        }
-        self.output.status(&format!("{} tasks cancelled so far", self.count));
-        Ok(())
-    }
+/// Returns the number of first tasks whose requests may overtake each other.
+fn batch_len(targets: &[Target]) -> usize {
+    let max = targets.len().min(BATCH_MAX);
+    (1..max).find(|&end| targets[..end].iter().any(|earlier| earlier.may_wait_for(&targets[end]))).unwrap_or(max)
 }
 
 /// Returns true if a task meets the conditions. A cancellation is final, so it does not rely on the node's filter alone.
@@ -125,4 +160,21 @@ fn meets(task: &Task, query: &TasksQuery) -> bool {
     query.kind.as_ref().is_none_or(|kind| *kind == task.kind)
         && (query.job.is_none() || query.job == task.job)
         && (query.schedule.is_none() || query.schedule == task.schedule)
+}
+
+/// Maximum number of requests in flight. The cluster commits them together.
+const BATCH_MAX: usize = 64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_ends_before_a_task_that_it_waits_for() {
+        let mut targets =
+            Vec::from_iter((0..100).map(|id| Target { id: format!("t{id}"), after: Vec::new(), parent: None }));
+        targets[1].after.push("t5".into());
+        targets[8].parent = Some("t6".into());
+        assert_eq!([0, 5, 8, 99].map(|first: usize| batch_len(&targets[first..])), [5, 3, BATCH_MAX, 1]);
+    }
 }

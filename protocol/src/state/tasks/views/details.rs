@@ -31,7 +31,7 @@ numbered! {
         3, V8 => pub deaths: u32,
         /// The task that has taken up its work. That one may have no record.
         4, V8 => pub replay: Option<TaskId>,
-        /// The part of its plan that is not fulfilled. Only with [`TaskPart::View`].
+        /// The part of its plan that is not fulfilled. Only with [`TaskPart::Row`] and [`TaskPart::View`].
         5, V8 => pub plan: Option<PlanView>,
         /// The tasks for which it still waited at its end, if it can be replayed. Not with [`TaskPart::Brief`].
         6, V8 => pub unmet: Option<PlanView>,
@@ -82,6 +82,8 @@ numbered! {
         37, V9 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
         38, V9 => pub has_children: bool,
+        /// True if it has not ended, and is a hook, an undo task or a descendant of one. Only with the same parts.
+        39, V9 => pub is_cleanup: bool,
     }
 }
 
@@ -121,6 +123,14 @@ impl Tasks {
     ) -> Vec<Option<TaskDetails>> {
         let all = tasks.iter().take(MAX_PAGE).map(|&task| self.details_of(task, part, now));
         fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
+    }
+
+    fn is_cleanup(&self, task: TaskId) -> bool {
+        self.path_to_root(task).any(|id| {
+            let Some(stored) = self.records.get(&id) else { return false };
+            let record = stored.record();
+            self.undo.undone_by(id).is_some() || record.options.undoes_step() || record.options.hook_for().is_some()
+        })
     }
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
@@ -175,9 +185,11 @@ impl Tasks {
         if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
             brief.input_start = kept_start.or_else(|| record.input_start());
             brief.has_children = self.workflows.has_children(task);
+            brief.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
         }
         Some(match part {
-            TaskPart::Brief | TaskPart::Notable | TaskPart::Row => brief,
+            TaskPart::Brief | TaskPart::Notable => brief,
+            TaskPart::Row => TaskDetails { plan: self.plan_of(task), ..brief },
             TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
             TaskPart::View => TaskDetails {
                 view: Some(record.view()),
