@@ -124,6 +124,11 @@ pub trait System: Sync {
     /// Returns true if this process ignores a signal.
     fn ignores(&self, signal: Signal) -> bool;
 
+    /// Returns true if this process is known to have another stdin than its parent. The fallback never knows that.
+    fn has_own_stdin(&self) -> bool {
+        false
+    }
+
     /// Opens a reader for these signals, which the caller must block.
     fn signals(&self, signals: &SigSet) -> io::Result<SignalReader>;
 

@@ -183,10 +183,13 @@ async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskI
     Ok((!is_past).then_some(id))
 }
 
-/// Returns true if stdin is a pipe or a file that has data. Neither waits nor reads.
+/// Returns true if stdin is a pipe or a file with data for this process. In a `while read` loop, the data is for the
+/// shell, which has the same stdin. Neither waits nor reads.
 fn has_piped_data() -> bool {
     let stdin = std::io::stdin();
-    !stdin.is_terminal() && rustix::io::ioctl_fionread(stdin).is_ok_and(|bytes| bytes > 0)
+    !stdin.is_terminal()
+        && rustix::io::ioctl_fionread(stdin).is_ok_and(|bytes| bytes > 0)
+        && platform::system().has_own_stdin()
 }
 
 /// Returns an error if a once key has led to a task of another kind.

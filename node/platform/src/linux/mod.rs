@@ -144,6 +144,11 @@ impl System for Linux {
         mask.unwrap_or_default() >> (signal as i32 - 1) & 1 == 1
     }
 
+    fn has_own_stdin(&self) -> bool {
+        let of_parent = fs::read_link(format!("/proc/{}/fd/0", std::os::unix::process::parent_id()));
+        of_parent.is_ok_and(|of_parent| fs::read_link("/proc/self/fd/0").is_ok_and(|own| own != of_parent))
+    }
+
     fn signals(&self, signals: &SigSet) -> io::Result<SignalReader> {
         let signals = SignalFd::new(signals)?;
         Ok(Box::new(move || {
