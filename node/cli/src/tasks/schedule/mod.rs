@@ -35,7 +35,7 @@ pub enum Verb {
     Add(Box<Add>),
     /// Change some settings of a schedule, and keep the others
     ///
-    /// A flag that is left out keeps its value, whatever its default is. Flags that can be repeated add to what the schedule has.
+    /// A flag that is left out keeps its value. Flags that can be repeated add to what the schedule has.
     /// --on-failure replaces the hook with all its options. Runs that are submitted already stay as they are.
     Set(Box<set::Args>),
     /// List the schedules

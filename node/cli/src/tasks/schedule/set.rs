@@ -22,6 +22,7 @@ use crate::tasks::options::{CommandOptions, command_task};
 
 /// Flags of `schedule set`.
 #[derive(Debug, clap::Args)]
+#[command(mut_args = without_default)]
 pub struct Args {
     /// Name of the schedule
     name: String,
@@ -34,9 +35,9 @@ pub struct Args {
     /// New time between two dates
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
     every: Option<Duration>,
-    /// Remove the setting of this flag, such as `on-failure` or `retries`; can be repeated
+    /// Remove the settings of these flags, such as `on-failure` or `retries`
     #[arg(long, value_parser = PossibleValuesParser::new(FLAGS.iter().map(|(flag, _)| *flag)))]
-    #[arg(value_name = "SETTING", hide_possible_values = true)]
+    #[arg(value_delimiter = ',', value_name = "SETTING[,SETTING]", hide_possible_values = true)]
     clear: Vec<String>,
     #[command(flatten)]
     choices: Choices,
@@ -140,6 +141,16 @@ impl Choices {
     }
 }
 
+/// Removes the default of `schedule add` from the help of a flag.
+fn without_default(flag: clap::Arg) -> clap::Arg {
+    let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+    match help.split_once(" [default: ") {
+        // A new hook replaces the old one, so it has the defaults.
+        Some((text, _)) if !flag.get_id().as_str().starts_with("on_failure") => flag.help(text.to_owned()),
+        _ => flag,
+    }
+}
+
 fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>> {
     texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
 }
@@ -185,6 +196,12 @@ const FLAGS: &[(&str, ScheduleSetting)] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_new_hook_has_a_default() {
+        let help = <Args as clap::Args>::augment_args(clap::Command::new("set")).render_help().to_string();
+        assert_eq!(help.matches("[default:").count(), 1, "{help}");
+    }
 
     #[test]
     fn each_flag_of_add_can_be_set_and_each_option_cleared() {
