@@ -1,7 +1,6 @@
 //! `tenure quota`: shows or sets the memory that all kept data, or that of a prefix, may take.
 
 use api::cluster::status;
-use api::compat::is_unknown_path;
 use api::diagnostic::Diagnostic;
 use api::parse;
 use api::types::{NewQuota, PrefixQuota};
@@ -27,13 +26,12 @@ pub struct Args {
 
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let answer = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
+    let quota = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
         (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,
         (Some(prefix), Some(new)) => cluster.call(status::SET_PREFIX_QUOTA.document(), prefix, &new).await,
         (Some(prefix), None) if args.clear => cluster.fetch(status::CLEAR_PREFIX_QUOTA.document().at(prefix)).await,
         (_, None) => cluster.fetch(status::QUOTA.document().at(())).await,
-    };
-    let quota = answer.map_err(|why| if is_unknown_path(&why) { why.hint("upgrade the nodes") } else { why })?;
+    }?;
     let is_wanted = |row: &&PrefixQuota| args.prefix.as_ref().is_none_or(|prefix| *prefix == row.prefix);
     match output.format() {
         Format::Json | Format::Jsonl => output.json(quota),

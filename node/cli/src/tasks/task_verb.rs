@@ -92,12 +92,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Get { task } => get(&task, frame).await?,
         Verb::Ls(args) => task_list::list(Selection::All, args, frame).await?,
         Verb::History(search) => past_tasks::list(search, frame).await?,
-        Verb::Logs(args) => {
-            return tokio::select! {
-                result = task_logs::run(args, frame) => result.map(|()| Exit::OK),
-                exit = unread() => Ok(exit),
-            };
-        }
+        Verb::Logs(args) => return task_logs::run(args, frame).await,
         Verb::Wait { tasks } => {
             return tokio::select! {
                 result = wait(&tasks, frame) => result,

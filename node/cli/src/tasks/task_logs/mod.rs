@@ -56,10 +56,13 @@ pub(crate) struct Reading {
     tail: Option<usize>,
 }
 
-pub(crate) async fn run(Args { task, job, number, schedule, reading }: Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn run(
+    Args { task, job, number, schedule, reading }: Args,
+    frame: &Frame,
+) -> Result<Exit, Diagnostic> {
     let member = job.map(|job| Source::Job(job, number));
     let source = task.map(Source::Task).or(member).or(schedule.map(Source::Schedule));
-    print_attempts(source.expect("clap asks for one of them"), reading, frame).await
+    print(source.expect("clap asks for one of them"), reading, frame).await
 }
 
 /// Prints the output of a task. Ends early if the reader closes the pipe.
