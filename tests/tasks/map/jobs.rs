@@ -172,6 +172,7 @@ fn a_paused_job_says_why_it_waits(cluster: &mut TestCluster) {
     expect(job(cluster, "set held --priority -2"), 0, "paused, priority -2");
     expect(run(cluster, "--job=held --detach -j2", script, "a b"), 0, "its job is paused");
     expect(job(cluster, "ls"), 0, "paused");
+    expect(job(cluster, "tasks mistyped"), 5, "");
     expect(job(cluster, "get held"), 0, "its job is paused");
     assert_eq!(out(&job(cluster, "tasks held --state waiting -o name")).lines().count(), 1);
 

@@ -146,7 +146,10 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls => view::list(frame).await?,
         Verb::Get { name } => view::get(&name, frame).await?,
-        Verb::Tasks(Tasks { name, filter }) => task_list::of_job(name, filter, frame).await?,
+        Verb::Tasks(Tasks { name, filter }) => {
+            let job = JobHandle::find(&name, frame).await?;
+            task_list::of_job(job.name, filter, frame).await?;
+        }
         Verb::Logs(Logs { name, number, reading }) => {
             return task_logs::print(Source::Job(name, number), reading, frame).await;
         }
