@@ -96,7 +96,7 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
     dead.iter().for_each(|task| drop(cluster.ended(task)));
     for view in ["status", "top"] {
         cluster.until("the view names the problem", || {
-            lines(&cluster, view).iter().any(|line| line.starts_with("warning") && line.contains("2 tasks"))
+            lines(&cluster, view).iter().any(|line| line.starts_with("warning") && line.contains("2 recent dead tasks"))
         });
     }
     assert_eq!(lines(&cluster, "task dead ls --by-error")[1..], [format!("2 exec failed {} exit code 7", dead[1])]);
