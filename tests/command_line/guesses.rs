@@ -36,7 +36,7 @@ const PREPARATIONS: [&str; 5] = [
 ];
 
 /// The guess, a part of its answer, and the second command if the guess fails.
-const THINGS: [(&str, &str, Option<&str>); 20] = [
+const THINGS: [(&str, &str, Option<&str>); 23] = [
     ("echo hi | tenure run tr a-z A-Z", "HI", None),
     ("tenure run --timeout 1s -- sleep 600; echo exit $?", "exit 124", None),
     ("tenure ps", "sleep 900", None),
@@ -52,6 +52,9 @@ const THINGS: [(&str, &str, Option<&str>); 20] = [
     ),
     ("tenure node drain n1", "drained", None),
     ("tenure node uncordon n1", "tenure node undrain", Some("tenure node undrain n1")),
+    ("tenure run 'echo a | wc'", "tenure run -- sh -c", Some("tenure run -- sh -c 'echo a | wc'")),
+    ("tenure run -n 2 pwd", "tenure map -- sh -c", Some("seq 2 | tenure map -- sh -c pwd")),
+    ("tenure task retry slow", "submit a new task", Some("tenure submit exec --in 1h -- sleep 600")),
     ("tenure version", env!("CARGO_PKG_VERSION"), None),
     ("tenure sbatch true", "tenure submit exec --", Some("tenure submit exec -- true")),
     ("tenure wait order-17", "tenure task wait", Some("tenure task wait order-17")),

@@ -1,33 +1,67 @@
-//! Tips for subcommands that do not exist: the words of other tools, and our own in the wrong place.
+//! Tips for subcommands and flags that do not exist: the words of other tools, and our own in the wrong place.
 
 use clap::Command;
 
 /// Returns the tips for an unknown subcommand. `before` has the arguments between `tenure` and it.
 pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<String> {
-    let (mut command, mut path) = (tenure, String::new());
-    for name in before {
-        if let Some(inner) = command.find_subcommand(name) {
-            (command, path) = (inner, format!("{path}{} ", inner.get_name()));
-        }
-    }
-    let guess = format!("{path}{word}");
-    let known = GUESSES.iter().filter(|(guesses, ..)| guesses.split(", ").any(|known| known == guess));
-    let tips: Vec<String> = known.map(|(_, purpose, line)| format!("to {purpose}, use '{line}'")).collect();
+    let (command, path) = innermost(tenure, before);
+    let tips = known(GUESSES, &format!("{path}{word}"));
     let owners = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
     let places: Vec<String> = owners.map(|inner| format!("'tenure {path}{} {word}'", inner.get_name())).collect();
     if tips.is_empty() && !places.is_empty() { vec![format!("use {}", places.join(" or "))] } else { tips }
 }
+
+/// Returns the tips for an unexpected argument. `words` has all arguments after `tenure`.
+pub(super) fn argument_tips(tenure: &Command, words: &[String], argument: &str) -> Vec<String> {
+    let (_, path) = innermost(tenure, words);
+    let name = if argument.starts_with('-') { argument.trim_start_matches('-') } else { "VALUE" };
+    known(ARGUMENTS, &format!("{path}{name}"))
+}
+
+/// Returns the subcommand that the words name, and its path with a blank after each name.
+fn innermost<'a>(tenure: &'a Command, words: &[String]) -> (&'a Command, String) {
+    let (mut command, mut path) = (tenure, String::new());
+    for name in words {
+        if let Some(inner) = command.find_subcommand(name) {
+            (command, path) = (inner, format!("{path}{} ", inner.get_name()));
+        }
+    }
+    (command, path)
+}
+
+fn known(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
+    let rows = table.iter().filter(|(guesses, ..)| guesses.split(", ").any(|known| known == guess));
+    rows.map(|(_, purpose, line)| format!("to {purpose}, use '{line}'")).collect()
+}
+
+/// Guessed arguments, in the form of [`GUESSES`]. A flag has no dashes here, and `VALUE` is any other argument.
+pub(super) const ARGUMENTS: &[(&str, &str, &str)] = &[
+    ("run d, run detach", "submit a command without waiting", "tenure submit exec -- COMMAND"),
+    ("run e", "set a variable", "tenure run --env NAME=VALUE -- COMMAND"),
+    ("run i, run pty", "run a command, which gets piped input but no terminal", "tenure run -- COMMAND"),
+    ("run t", "limit the time", "tenure run --timeout 10m -- COMMAND"),
+    ("run c, run gres", "ask for processors or GPUs", "tenure run --cpus 4 --gpus 1 -- COMMAND"),
+    ("run w, run nodelist", "choose the node", "tenure run --needs name=NODE -- COMMAND"),
+    ("run w, run workdir, run chdir", "choose the folder", "tenure run --folder /data -- COMMAND"),
+    ("run N, run ntasks, run array, submit array", "run a command for each line", "tenure map -- COMMAND {}"),
+    ("ps failed, ps filter, task ls failed", "list the tasks in a state", "tenure ps --state failed"),
+    ("schedule add VALUE", "give dates and a command", "tenure schedule add NAME --cron @daily -- COMMAND"),
+    ("schedule set VALUE", "change the dates", "tenure schedule set NAME --cron @daily"),
+    ("schedule set VALUE", "change the command", "tenure schedule set NAME -- COMMAND"),
+];
 
 /// Guesses, their likely purpose, and the command for it. A guess in several rows gets several tips.
 pub(super) const GUESSES: &[(&str, &str, &str)] = &[
     ("exec, srun, start, task run, task exec", "run a command and wait for it", "tenure run -- COMMAND"),
     ("sbatch, qsub, task submit, task add, task create", "submit a command", "tenure submit exec -- COMMAND"),
     ("parallel, xargs, batch", "run a command for each line", "tenure map -- COMMAND {}"),
-    ("ls, list, tasks, squeue, qstat, task ps", "list waiting and running tasks", "tenure ps"),
+    ("ls, list, get, tasks, squeue, qstat, task ps", "list waiting and running tasks", "tenure ps"),
     ("sacct, failed, task failed", "list failures", "tenure task history --state failed"),
     ("inspect, describe, task status, task info, task inspect, task describe", "show a task", "tenure task get TASK"),
     ("find, search, task find, task search", "find a task by its once key", "tenure task get KEY"),
     ("find, search, task find, task search", "find it by its command", "tenure ps --all --command TEXT"),
+    ("get", "show a task", "tenure task get TASK"),
+    ("get", "read a key", "tenure kv get KEY"),
     ("why, task why, task explain", "learn why a task waits", "tenure explain TASK"),
     ("tail, output, task tail, task attach, task output", "follow a log", "tenure logs --follow --tail 10 TASK"),
     ("result, task result, task output", "print the result of a task", "tenure task wait TASK"),
@@ -35,7 +69,7 @@ pub(super) const GUESSES: &[(&str, &str, &str)] = &[
     ("task kill, task stop, task abort, task rm, task remove, task delete", "stop a task", "tenure task cancel TASK"),
     ("task rm, task remove, task delete", "remove an ended task for good", "tenure task erase TASK"),
     ("rerun, task rerun, task restart", "run a failed task again", "tenure task replay TASK"),
-    ("jobs, ls, list", "list the jobs", "tenure job ls"),
+    ("jobs, ls, list, get", "list the jobs", "tenure job ls"),
     ("job add, job create, job run, job start, job submit", "start a job", "tenure map --job NAME -- COMMAND {}"),
     ("job status, job info, job inspect, job describe", "show a job", "tenure job get NAME"),
     ("job follow, job watch, job output, job results", "print the outputs of a job", "tenure job attach NAME"),
@@ -49,13 +83,13 @@ pub(super) const GUESSES: &[(&str, &str, &str)] = &[
     ("crontab", "take over a crontab", "tenure schedule import FILE"),
     ("schedule edit, schedule update, schedule change", "change a schedule", "tenure schedule set NAME --cron @daily"),
     ("schedule status, schedule history, schedule runs", "show the last runs", "tenure schedule get NAME"),
-    ("schedule stop, schedule disable, schedule cancel", "prevent further runs", "tenure schedule pause NAME"),
+    ("schedule stop, schedule disable, schedule cancel, schedule suspend", "pause it", "tenure schedule pause NAME"),
     ("schedule start, schedule enable, schedule unpause", "end its pause", "tenure schedule resume NAME"),
     ("schedule start, schedule trigger", "run it now", "tenure schedule run NAME"),
     ("start, up, init", "start a cluster on this machine", "tenure dev"),
     ("serve, server, agent, node start, node run", "learn how to run a node", "tenure help node"),
     ("info, health, cluster", "show the state of the cluster", "tenure status"),
-    ("nodes, sinfo, ls, list, node status", "list the nodes", "tenure node ls"),
+    ("nodes, sinfo, ls, list, get, node status", "list the nodes", "tenure node ls"),
     ("cordon, node cordon, node stop", "empty a node before you stop its process", "tenure node drain NODE"),
     ("uncordon, node uncordon, node resume", "give a node tasks again", "tenure node undrain NODE"),
 ];

@@ -134,6 +134,23 @@ fn every_known_guess_names_a_valid_command() {
 }
 
 #[test]
+fn every_known_argument_names_a_valid_command() {
+    let mut tenure = Cli::command();
+    for (guesses, _, line) in guesses::ARGUMENTS {
+        parsed(&mut tenure, line);
+        for guess in guesses.split(", ") {
+            let typed = match guess.rsplit_once(' ').unwrap() {
+                (verb, "VALUE") => format!("{verb} nightly @daily"),
+                (verb, flag) if flag.len() == 1 => format!("{verb} -{flag}"),
+                (verb, flag) => format!("{verb} --{flag}"),
+            };
+            let text = refusal(&mut tenure, &typed);
+            assert!(text.contains(line) && !text.contains("as a value") && !text.contains("similar"), "{text}");
+        }
+    }
+}
+
+#[test]
 fn other_tips_name_the_place_of_a_word_or_mend_a_typo() {
     let mut tenure = Cli::command();
     for (guess, tip) in [
@@ -145,6 +162,7 @@ fn other_tips_name_the_place_of_a_word_or_mend_a_typo() {
         ("task ls --status failed", Some("a similar argument exists: '--state'")),
         ("task ls --tail 3", None),
         ("mission", None),
+        ("run --rm true", None),
     ] {
         let text = refusal(&mut tenure, guess);
         assert_eq!(text.lines().find_map(|line| line.strip_prefix("  tip: ")), tip, "{text}");

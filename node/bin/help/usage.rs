@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use api::compat;
 use api::diagnostic::Diagnostic;
 use api::escaping;
-use clap::Command;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Arg, Command};
 use cli::shell::output::{Color, Format, Output};
 use cli::shell::words::is_typo;
 use protocol::state::RightKind;
@@ -41,13 +41,21 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
         (ErrorKind::InvalidSubcommand, Some(ContextValue::String(guess))) => {
             guesses::tips(tenure, words.split(|word| word == guess).next().unwrap_or_default(), guess)
         }
-        (ErrorKind::UnknownArgument, _) => Vec::from_iter(tip_for_value(verb, &words)),
+        (ErrorKind::UnknownArgument, _) => {
+            // clap advises to pass the flag as a value, which would make it the name of the program.
+            if verb.get_positionals().next().is_some_and(Arg::is_trailing_var_arg_set) {
+                error.remove(ContextKind::Suggested);
+            }
+            let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+            tip_for_value(verb, &words).into_iter().chain(guesses::argument_tips(tenure, &words, &argument)).collect()
+        }
         (ErrorKind::MissingRequiredArgument, _) => Vec::from_iter(tip_for_list(verb, &words)),
         _ => Vec::new(),
     };
     remove_far_names(&mut error);
     if !tips.is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
+        error.remove(ContextKind::SuggestedArg);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()));
     }
     error

@@ -111,7 +111,9 @@ pub(crate) fn dead(task: TaskId, known: Option<TaskDetails>) -> Result<TaskDetai
         {
             Ok(known)
         }
-        Some(_) => Err(Error::Invalid(format!("{task} has neither failed nor been lost, so it cannot be replayed"))),
+        Some(_) => Err(Error::Invalid(format!(
+            "{task} has neither failed nor been lost, so it cannot be replayed; to repeat it, submit a new task"
+        ))),
         None => Err(Error::Invalid(format!("no task {task}: it was never recorded, or its record has expired"))),
     }
 }

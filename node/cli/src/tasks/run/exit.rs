@@ -1,5 +1,7 @@
 //! The exit code for a command that has ended, as a shell or `timeout` would give it.
 
+use std::ffi::OsStr;
+
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};
 use sdk::handler::exec::Report;
@@ -26,6 +28,15 @@ pub(super) fn report(Ended { task, flaw }: &Ended, output: &Output) -> Exit {
     exit
 }
 
+/// Returns a hint if a program was not found, and its name looks like a line for a shell or the count of `srun -n`.
+pub(super) fn hint(exit: Exit, program: &OsStr) -> Option<&'static str> {
+    let name = program.to_str().filter(|_| exit == NOT_FOUND)?;
+    if name.parse::<u32>().is_ok() {
+        return Some("to run a command several times, use `seq COUNT | tenure map -- sh -c 'COMMAND'`");
+    }
+    name.contains([' ', '|', '=']).then_some("no shell reads the command; use `tenure run -- sh -c 'COMMAND'`")
+}
+
 /// Returns the exit code of a command that has not succeeded. It is never 0.
 fn status(task: &Task) -> Exit {
     let Report { exit_code, signal, .. } = CommandOutput::of(task).report;
@@ -35,3 +46,6 @@ fn status(task: &Task) -> Exit {
 
 /// The code of a shell for a program that it cannot start.
 const NOT_STARTED: Exit = Exit(126);
+
+/// The code of a shell for a program that it cannot find.
+const NOT_FOUND: Exit = Exit(127);

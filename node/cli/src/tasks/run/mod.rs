@@ -99,7 +99,11 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
             Ok(ended) => {
                 presence.end().await;
-                return Ok(exit::report(&ended, output));
+                let exit = exit::report(&ended, output);
+                if let Some(hint) = args.command.first().and_then(|program| exit::hint(exit, program)) {
+                    output.note(format!("hint: {hint}"));
+                }
+                return Ok(exit);
             }
             Err(exit) => Ok(exit),
         },
