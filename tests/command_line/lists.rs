@@ -70,6 +70,15 @@ fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
     for slip in [&["cancel"][..], &["cancel", "--kind="], &["cancel", "--all", "t1"]] {
         assert_eq!(ask(&cluster, slip).status.code(), Some(2), "{slip:?}");
     }
+    for (slip, code, said) in [
+        (["cancel", "--job=typo"], 5, "no job"),
+        (["cancel", "--schedule=typo"], 5, "no schedule"),
+        (["cancel", "--kind=typo"], 0, "tenure ps"),
+        (["ps", "--job=typo"], 0, "no job"),
+    ] {
+        let answer = ask(&cluster, &slip);
+        assert!(answer.status.code() == Some(code) && err(&answer).contains(said), "{answer:?}");
+    }
     assert_eq!(lines(&cluster, "cancel --kind resize -o name"), [follower, first]);
     assert_eq!(lines(&cluster, "cancel --schedule nightly -o name"), run);
     assert_eq!(lines(&cluster, "cancel --all"), ["cancelled tasks: 1"]);

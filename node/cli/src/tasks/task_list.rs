@@ -7,7 +7,7 @@ pub(super) mod since;
 use std::collections::BTreeMap;
 
 use api::client::Cluster;
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
 use api::text::truncated;
 use api::types::{Document, Task, TaskState};
@@ -74,7 +74,8 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     let further = [is_wide.then_some("INPUT"), Some("COMMAND"), Some("FROM"), has_keys.then_some("KEY")];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
-    let (mut pages, mut next, mut is_empty) = (cluster.pages(task::LIST.rows(), query, filter.limit), None, true);
+    let (mut pages, mut next, mut is_empty) =
+        (cluster.pages(task::LIST.rows(), query.clone(), filter.limit), None, true);
     while let Some(mut page) = pages.next().await? {
         page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));
         page.tasks.retain(|task| filter.since.is_none_or(|since| since.admits(task)));
@@ -96,6 +97,13 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
         next = page.next;
     }
     list.end(json!({ "next": next }));
+    if is_table
+        && is_empty
+        && let Err(error) = origin::check(&query, &cluster).await
+        && error.code == Code::NotFound
+    {
+        output.warning(&error.message);
+    }
     let may_have_expired = selection == Selection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
     if let Some(next) = next.filter(|_| is_table) {
         let cursor = if filter.after.is_some() { "after" } else { "before" };

@@ -1,5 +1,10 @@
 //! The origin of a task: its job, its schedule or its parent.
 
+use api::client::Cluster;
+use api::diagnostic::Diagnostic;
+use api::tasks::{jobs, schedules};
+use api::types::TasksQuery;
+
 use crate::tasks::task_name::TaskName;
 
 /// Conditions for the origin of tasks.
@@ -14,6 +19,19 @@ pub struct Origin {
     /// Only the children of this task's steps
     #[arg(long, value_name = "TASK")]
     pub(crate) parent: Option<TaskName>,
+}
+
+/// Fails if the job or the schedule of a query does not exist.
+///
+/// It is for a query that has found nothing, because the runs of a schedule outlive its removal.
+pub(crate) async fn check(query: &TasksQuery, cluster: &Cluster) -> Result<(), Diagnostic> {
+    if let Some(name) = query.job.as_deref() {
+        cluster.fetch(jobs::GET.at(name)).await?;
+    }
+    if let Some(name) = query.schedule.as_deref() {
+        cluster.fetch(schedules::GET.at(name)).await?;
+    }
+    Ok(())
 }
 
 /// Returns the text of the column FROM. `member` is the name of the task's job, and its number there.

@@ -12,6 +12,7 @@ use crate::compat;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::tasks::task::show;
+use crate::tasks::task_list::origin;
 use crate::tasks::task_name::TaskName;
 use crate::tasks::task_name::misses::Misses;
 
@@ -48,7 +49,12 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
     if !all && kind.is_none() && job.is_none() && schedule.is_none() {
         return cancel_named(&tasks, request, cluster, output).await;
     }
-    let (targets, spared) = find(TasksQuery { kind, job, schedule, ..TasksQuery::default() }, cluster).await?;
+    let conditions = TasksQuery { kind, job, schedule, ..TasksQuery::default() };
+    let (targets, spared) = find(conditions.clone(), cluster).await?;
+    if targets.is_empty() && spared == 0 && !all {
+        origin::check(&conditions, cluster).await?;
+        output.note("no such task waits or runs; `tenure ps` lists those that do");
+    }
     let count = cancel_found(&targets, request, cluster, output).await?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(json!({ "cancelled": count, "spared": spared })),
