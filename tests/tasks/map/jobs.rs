@@ -191,8 +191,10 @@ fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {
     expect(run(cluster, "--job=slow --detach", "exec sleep 600", &seq(1_100)), 0, "");
     expect(job(cluster, "wait slow --timeout 200ms"), 124, "the job goes on");
     expect(job(cluster, "rm slow"), 6, "still running");
-    expect(job(cluster, "cancel slow"), 0, "");
+    expect(job(cluster, "pause slow"), 0, "paused");
+    assert!(!out(&expect(job(cluster, "cancel slow"), 0, "")).contains("paused"));
     expect(job(cluster, "wait slow"), 1, "1100 cancelled");
+    expect(job(cluster, "resume slow"), 0, "");
     expect(job(cluster, "retry slow"), 0, "1100 tasks will run again");
     expect(job(cluster, "rm same"), 0, "is removed");
     expect(job(cluster, "rm slow --force"), 0, "is removed");

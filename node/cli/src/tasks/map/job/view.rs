@@ -277,7 +277,7 @@ fn failure_cells(group: &JobFailureGroup, output: &Output) -> Vec<String> {
 }
 
 fn state(job: &Job, output: &Output) -> String {
-    if job.is_paused && !job.has_ended {
+    if job.is_paused && matches!(job.state, JobState::Open | JobState::Running) {
         return output.paint(Paint::Odd, "paused");
     }
     let paint = match job.state {

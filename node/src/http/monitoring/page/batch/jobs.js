@@ -99,7 +99,7 @@ async function oneJob(context, name) {
 }
 
 /** @param {Job} job */
-const isPaused = (job) => job.is_paused && !job.has_ended;
+const isPaused = (job) => job.is_paused && !job.has_ended && job.state !== "stopping";
 
 /** @param {Job} job */
 const stateOf = (job) => badge(isPaused(job) ? "paused" : job.state);
