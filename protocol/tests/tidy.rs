@@ -81,6 +81,7 @@ fn a_large_library_is_known_only_where_it_belongs() {
         ("aws-lc-rs", &["security"]),
         ("axum", &["node/api", "node"]),
         ("clap", &["node/cli", "node/lab", "node"]),
+        ("mimalloc", &["node"]),
         ("syn", &["macros"]),
     ] {
         let mut users = LAYERS.map(|(folder, _)| folder).to_vec();
@@ -90,6 +91,7 @@ fn a_large_library_is_known_only_where_it_belongs() {
     assert_eq!(lines_with(&["actors/src"], &["ractor_cluster"], &["/links/"]), NONE, "only the links know it");
     assert_eq!(lines_with(&["node/sdk/src"], &["ractor::"], &["/singleton/"]), NONE, "only singletons know it");
     assert_eq!(lines_with(&["node"], &["object_store::"], &["/store/s3.rs"]), NONE, "only the bucket knows it");
+    assert_eq!(lines_with(&["node/src"], &["mimalloc"], &[]), NONE, "only the binary chooses an allocator");
     assert_eq!(lines_with(&["node/src"], &["clap::"], &[]), NONE, "the library has no flags");
 }
 

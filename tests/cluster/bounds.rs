@@ -72,6 +72,34 @@ fn a_million_submits_at_once_are_refused_or_done_and_cost_no_memory() {
 }
 
 #[test]
+fn a_node_returns_the_memory_of_deleted_keys() {
+    // The log holds the values until a snapshot replaces it.
+    let cluster =
+        TestCluster::heavy(|settings| (settings.nodes, settings.flags) = (1, vec!["--snapshot-every=400".into()]));
+    let (client, pid) = (cluster.library(), cluster.processes.pid(0).expect("it runs"));
+    let keys = (0..1000).map(|number| format!("k{number}"));
+    for key in keys.clone() {
+        cluster.wait(client.kv().put(key, vec![b'v'; 100_000]).into_future()).expect("there is room");
+    }
+    let full = resident(pid);
+    for key in keys {
+        cluster.wait(client.kv().delete(key).into_future()).expect("it is deleted");
+    }
+    cluster.until("half of the 100 MB is returned", || resident(pid) + 50_000 < full);
+}
+
+#[test]
+fn a_node_asks_for_no_huge_pages_and_leaves_them_to_commands() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let pid = cluster.processes.pid(0).expect("it runs");
+    let mappings = std::fs::read_to_string(format!("/proc/{pid}/smaps")).expect("it runs");
+    assert_eq!(mappings.lines().find(|line| line.starts_with("VmFlags:") && line.contains(" hg")), None);
+    let own = std::process::id();
+    let script = format!(r#"[ "$(grep ^THP /proc/self/status)" = "$(grep ^THP /proc/{own}/status)" ]"#);
+    assert_eq!(cluster.ended(&cluster.submit_script(&script)).state, TaskState::Done);
+}
+
+#[test]
 fn a_node_that_may_open_few_files_serves_requests_beside_streams() {
     let tools = tempfile::tempdir().expect("a temporary folder");
     let program = write_script(tools.path(), &format!("ulimit -n {FILES}; exec {BINARY} \"$@\""));

@@ -1,21 +1,27 @@
-//! Returns freed memory to the system.
+//! The allocator of the binary, and a thread that returns freed memory to the system.
 //!
-//! The allocator of glibc keeps most of the memory that a program frees. A node that held much for a while would never
-//! get smaller. So a thread asks the allocator to return what it does not use. It does so rarely if that has no effect.
+//! mimalloc returns memory only while the program allocates or frees. A node that held much and then rests could stay
+//! large. So a thread asks the allocator to return what it does not use. It does so rarely if that has no effect.
 
 use std::time::Duration;
 
+use mimalloc::MiMalloc;
 use nix::unistd::Pid;
+
+/// The allocator of all verbs. `.cargo/config.toml` has its settings.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Starts the thread. It ends with the process.
 pub(crate) fn return_freed() {
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_min_size, PIECE_KIB.into());
     let started = std::thread::Builder::new().name("tenure-memory".into()).spawn(|| {
         let mut pause = PAUSE;
         loop {
             std::thread::sleep(pause);
             let before = resident();
             if before >= WORTHWHILE {
-                platform::system().trim_memory();
+                mimalloc::collect(true);
             }
             let is_useful = before.saturating_sub(resident()) > before / USEFUL_PART;
             pause = if is_useful { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
@@ -30,6 +36,9 @@ pub(crate) fn return_freed() {
 fn resident() -> u64 {
     platform::system().resident_bytes(Pid::this()).unwrap_or(0)
 }
+
+/// The smallest piece of memory that is returned. The default is 2 MiB, and few pieces of that size become wholly free.
+const PIECE_KIB: u8 = 64;
 
 /// The resident memory from which on the allocator is asked, in bytes. A node at rest has less.
 const WORTHWHILE: u64 = 48 * 1024 * 1024;

@@ -153,9 +153,6 @@ pub trait System: Sync {
         false
     }
 
-    /// Asks the allocator to return unused memory to the system, unless it does so by itself.
-    fn trim_memory(&self);
-
     // Other processes
 
     /// Starts a child as the leader of a new [`ProcessSession`]. On Linux, the kernel kills it when the calling thread

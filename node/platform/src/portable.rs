@@ -120,8 +120,6 @@ impl System for Portable {
         None
     }
 
-    fn trim_memory(&self) {}
-
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
         let Launch { command: wanted, stdio: [stdin, stdout, stderr], open_files, announce_to, abort, .. } = launch;
         let mut command = Command::new(wanted.program);

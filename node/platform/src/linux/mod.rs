@@ -184,16 +184,6 @@ impl System for Linux {
         gpus::counts_all()
     }
 
-    #[cfg(target_env = "gnu")]
-    #[expect(unsafe_code, reason = "the allocator has no safe interface for this")]
-    fn trim_memory(&self) {
-        // SAFETY: The function takes no pointer, and locks the allocator itself.
-        unsafe { libc::malloc_trim(0) };
-    }
-
-    #[cfg(not(target_env = "gnu"))]
-    fn trim_memory(&self) {}
-
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid> {
         spawn::spawn(&launch).inspect(|&id| oom::raise_session(id))
     }
