@@ -379,6 +379,18 @@ impl State {
         self.tasks.stage(task)
     }
 
+    /// Returns the warning that an attempt of a task has reported. It is final once the task is done.
+    #[must_use]
+    pub fn task_warning(&self, task: TaskId) -> Option<String> {
+        self.tasks.warning_of(task)
+    }
+
+    /// Returns the dates of cluster times.
+    #[must_use]
+    pub fn calendar(&self) -> &Calendar {
+        &self.calendar
+    }
+
     /// Returns true if the backlog of tasks has no room for this operation. It is then refused with [`Refused::Busy`],
     /// and the client can retry it later.
     #[must_use]

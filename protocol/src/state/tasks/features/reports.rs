@@ -271,6 +271,10 @@ impl Tasks {
         Ok(Answer::Ok)
     }
 
+    pub(in crate::state) fn warning_of(&self, task: TaskId) -> Option<String> {
+        self.reports.notes.get(&task)?.warning.clone()
+    }
+
     /// Returns true if a task is cancelled, and its last attempt had this fence.
     fn is_cancelled_after(&self, id: TaskId, fence: Fence) -> bool {
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
