@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::state::{Delivery, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, When};
+use protocol::state::{Delivery, PolicyChoices, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, When};
 use serde_json::value::RawValue;
 
 use crate::diagnostic::{Code, Diagnostic};
@@ -20,12 +20,16 @@ impl NewTask {
         task.options.attached_to = session.map_err(|why| Diagnostic::new(Code::Usage, why))?;
         task.options.survive_outage = Duration::from_millis(self.survive_outage_ms.unwrap_or_default());
         task.options.headers.clone_from(&self.headers);
-        parse::resource_names(self.resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
-        task.options.resources = self.resources.iter().map(|(name, amount)| (name, *amount)).collect();
+        if !self.resources.is_empty() {
+            parse::resource_names(self.resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
+            task.options.resources = self.resources.iter().map(|(name, amount)| (name, *amount)).collect();
+        }
         let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, .. } = *self;
         let settings = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter: self.jitter.clone() };
         let choices = settings.choices()?;
-        task.choose(|chosen| *chosen = choices);
+        if choices != PolicyChoices::default() {
+            task.choose(|chosen| *chosen = choices);
+        }
         if let Some(keep_ms) = self.keep_ms {
             task.choose_keep(Duration::from_millis(keep_ms));
         }
