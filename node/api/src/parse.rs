@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::temporal::DateTimePrinter;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use protocol::sorting::CollectTree as _;
@@ -108,7 +109,7 @@ fn past_from(text: &str, now: &Zoned) -> Result<UnixTime, String> {
 #[must_use]
 pub fn date_text(date: UnixTime) -> Option<String> {
     let date = Timestamp::from_millisecond(i64::try_from(date.0).ok()?).ok()?;
-    Some(format!("{date:.3}"))
+    Some(DateTimePrinter::new().precision(Some(3)).timestamp_to_string(&date))
 }
 
 /// Checks a cron expression: `0 2 * * *` or `@daily`.
