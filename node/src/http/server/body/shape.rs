@@ -158,7 +158,7 @@ impl<'de> DeserializeSeed<'de> for Field {
     type Value = &'static Shape;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Self::Value, D::Error> {
-        source.deserialize_str(self)
+        source.deserialize_bytes(self)
     }
 }
 
@@ -169,8 +169,8 @@ impl Visitor<'_> for Field {
         f.write_str("the name of a field")
     }
 
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
-        Ok(self.0.iter().find(|(known, _)| *known == name).map_or(&Shape::Plain, |(_, shape)| shape))
+    fn visit_bytes<E: de::Error>(self, name: &[u8]) -> Result<Self::Value, E> {
+        Ok(self.0.iter().find(|(known, _)| known.as_bytes() == name).map_or(&Shape::Plain, |(_, shape)| shape))
     }
 }
 
