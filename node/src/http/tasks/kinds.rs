@@ -28,9 +28,14 @@ impl Known {
     /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
         // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
-        if !admission::covers(kind) || node.identity().kinds.contains(kind) || self.lock().contains(kind) {
+        if node.identity().kinds.contains(kind) || self.lock().contains(kind) || !admission::covers(kind) {
             return Ok(());
         }
+        Box::pin(self.look_up(node, kind)).await
+    }
+
+    /// Checks a kind that is not known yet, and remembers the kinds that it finds.
+    async fn look_up(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
         // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
         // is missing there.
         let client = node.client().timeout(TIMEOUT);

@@ -222,13 +222,10 @@ impl HttpState {
             return Err(Diagnostic::new(Code::Invalid, why));
         }
         let mut definitions = Vec::with_capacity(tasks.len());
-        for (place, task) in (0..).zip(tasks) {
-            let named = |why: Diagnostic| match why.code {
-                // The message names the kind, which says more than an index.
-                Code::UnknownKind => why,
-                _ => in_batch(&name_of(place), why),
-            };
-            definitions.push(self.definition(&task).await.map_err(named)?);
+        for (place, task) in (0..).zip(&tasks) {
+            definitions.push(task.definition().map_err(|why| in_batch(&name_of(place), why))?);
+            // This error names the kind, which says more than an index.
+            self.check_kinds(task).await?;
         }
         check_payloads(&definitions)?;
         Ok(definitions)
@@ -237,12 +234,18 @@ impl HttpState {
     /// Checks a new task and its kind, and adds the defaults.
     pub(crate) async fn definition(&self, task: &NewTask) -> Result<TaskDefinition, Diagnostic> {
         let definition = task.definition()?;
+        self.check_kinds(task).await?;
+        Ok(definition)
+    }
+
+    /// Checks the kinds of a new task and of its hook.
+    async fn check_kinds(&self, task: &NewTask) -> Result<(), Diagnostic> {
         for task in std::iter::once(task).chain(task.on_failure.as_deref()) {
             if !task.queue {
                 self.kinds.check(&*self.node, &task.kind).await?;
             }
         }
-        Ok(definition)
+        Ok(())
     }
 }
 
