@@ -52,14 +52,16 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
-    let (once_key, payload) = (task.once_key, definition.spec.payload.clone());
-    let mut found = state.submit(&headers, vec![definition]).await?;
-    let (first, RecordedTask { id, fresh, kind, state: earlier, note }) = found
+    let once_key = task.once_key;
+    let payload = once_key.is_some().then(|| definition.spec.payload.clone());
+    let (mut submitted, mut answers) = state.submit(&headers, vec![definition]).await?;
+    let (first, RecordedTask { id, fresh, kind, state: earlier, note }) = submitted
         .pop()
+        .zip(answers.pop())
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
-    let is_other = state.payloads.differ(first, &payload);
+    let is_other = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
     let ignored = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
     let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
     Ok(Reply::new(recorded).status(status).headers(location))
@@ -73,7 +75,7 @@ async fn submit_batch(
 ) -> Answer<Reply<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
-    let tasks: Vec<_> = state.submit(&headers, definitions).await?.into_iter().map(|(_, answer)| answer).collect();
+    let (_, tasks) = state.submit(&headers, definitions).await?;
     let status = if tasks.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
     Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
@@ -176,16 +178,34 @@ impl HttpState {
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 
-    /// Records tasks, and returns each with its answer. That tells about an earlier task with its once key.
-    async fn submit(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Answer<Vec<(Submitted, RecordedTask)>> {
-        let keys: Vec<_> = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
+    /// Records tasks, and returns them and their answers.
+    async fn submit(
+        &self,
+        headers: &HeaderMap,
+        tasks: Vec<TaskDefinition>,
+    ) -> Answer<(Vec<Submitted>, Vec<RecordedTask>)> {
+        let keys = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
         let submitted = self.record(headers, tasks).await?;
+        let mut answers: Vec<_> = submitted.iter().map(task_answer::recorded).collect();
+        if submitted.iter().any(|one| !one.fresh) {
+            Box::pin(self.add_earlier(headers, &submitted, keys, &mut answers)).await;
+        }
+        Ok((submitted, answers))
+    }
+
+    /// Adds the facts about the earlier tasks to which once keys have led.
+    async fn add_earlier(
+        &self,
+        headers: &HeaderMap,
+        submitted: &[Submitted],
+        keys: Vec<Option<KeyUse>>,
+        answers: &mut [RecordedTask],
+    ) {
         let earlier: Vec<_> = submitted.iter().filter(|one| !one.fresh).map(|one| one.task).collect();
         // The tasks are recorded, so the request must not fail for this read.
         let found = self.report_reader(headers).timeout(SEARCH_MAX).describe(&earlier).await.unwrap_or_default();
         let found: BTreeMap<_, _> = found.iter().flatten().map(|it| (it.task, it)).collect();
-        let answer = |(one, key): (Submitted, Option<KeyUse>)| {
-            let mut answer = RecordedTask { id: one.task.to_string(), fresh: one.fresh, ..RecordedTask::default() };
+        for ((one, key), answer) in submitted.iter().zip(keys).zip(answers) {
             if let Some(&earlier) = found.get(&one.task).filter(|_| !one.fresh) {
                 let own = Some(earlier).filter(|it| admission::covers(&it.definition.spec.kind));
                 let kind = own.map_or(HIDDEN, |it| it.definition.spec.kind.as_str());
@@ -193,9 +213,7 @@ impl HttpState {
                 answer.note = conflict.or_else(|| own.and_then(note_if_unsuccessful));
                 (answer.kind, answer.state) = (Some(kind.to_owned()), own.map(|it| TaskState::from(it.stage)));
             }
-            (one, answer)
-        };
-        Ok(submitted.into_iter().zip(keys).map(answer).collect())
+        }
     }
 
     /// Records tasks, all or none. If the cluster is full, the error has the figures.
@@ -203,7 +221,7 @@ impl HttpState {
         let client = self.client(headers);
         match traces::within(trace_context::Span::of_headers(headers), client.record(tasks)).await {
             Err(Error::Busy) => {
-                let why = client.explain(Error::Busy).await;
+                let why = Box::pin(client.explain(Error::Busy)).await;
                 Err(Diagnostic { hint: why.hint.map(quota::for_role), ..why })
             }
             result => self.answer(std::future::ready(result)).await,

@@ -1,11 +1,16 @@
 //! Conversion of a task from the form of the cluster into its answer.
 
-use api::types::{Task, TaskEvent, TaskEventKind, encoded};
+use api::types::{RecordedTask, Task, TaskEvent, TaskEventKind, encoded};
 use protocol::ClusterTime;
-use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, TaskState, TaskView};
+use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, Submitted, TaskState, TaskView};
 use sdk::tasks::held_tasks::why_lost;
 
 use crate::cluster::node_access::NodeAccess;
+
+/// Returns the answer for the submission of a task.
+pub(super) fn recorded(submitted: &Submitted) -> RecordedTask {
+    RecordedTask { id: submitted.task.to_string(), fresh: submitted.fresh, ..RecordedTask::default() }
+}
 
 /// Returns the answer for a task, with its history.
 pub(crate) fn task(view: &TaskView, own: &dyn NodeAccess) -> Task {
