@@ -7,6 +7,7 @@ use crate::state::tasks::{Records, Tasks};
 impl Tasks {
     /// Computes hashes, counts and indexes again from the records, and compares them.
     pub(in crate::state) fn assert_coherent(&self) {
+        self.records.assert_copies_are_current();
         let mut fresh = Self { version: self.version, permits: self.permits.without_tasks(), ..Self::default() };
         fresh.records.weigh(self.records.sizes().weights);
         fresh.count_prefixes(self.records.by_prefix());

@@ -299,7 +299,7 @@ impl Tasks {
 
     /// Returns the record of a task that has not ended.
     fn live_record(&self, id: TaskId) -> Result<Cow<'_, Record>, Refused> {
-        let record = self.records.get(&id).ok_or(Refused::NotFound)?.record();
+        let record = self.records.read(id).ok_or(Refused::NotFound)?;
         if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
     }
 

@@ -11,10 +11,12 @@
 
 pub(super) mod counts;
 mod prefixes;
+mod recent;
 pub(super) mod record;
 pub(super) mod setbacks;
 pub(super) mod stored_task;
 
+use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -22,6 +24,7 @@ use imbl::OrdMap;
 
 use self::counts::{Counts, KindCounts, LiveCounts, Totals};
 use self::prefixes::PrefixSizes;
+use self::recent::Recent;
 use self::record::Record;
 use self::stored_task::{StoredTask, Weights};
 use crate::state::compat::PackedOptions;
@@ -34,6 +37,7 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Records {
     all: OrdMap<TaskId, StoredTask>,
+    recent: Recent,
     last_id: TaskId,
     /// The once keys that are taken.
     keys: OrdMap<Arc<str>, TaskId>,
@@ -60,6 +64,11 @@ pub(super) struct Sizes {
 impl Records {
     pub(super) fn last_id(&self) -> TaskId {
         self.last_id
+    }
+
+    /// Returns a record, and unpacks it if necessary.
+    pub(super) fn read(&self, id: TaskId) -> Option<Cow<'_, Record>> {
+        self.recent.get(id).map(Cow::Borrowed).or_else(|| self.all.get(&id).map(StoredTask::record))
     }
 
     /// Returns the once keys that are taken. A key can outlast the record of its task.
@@ -115,11 +124,16 @@ impl Records {
     /// `unpacked` is a copy that the caller has unpacked for reading.
     pub(super) fn open(&mut self, id: TaskId, unpacked: Option<Record>) -> Result<&mut Record, Refused> {
         let stored = self.all.get_mut(&id).ok_or(Refused::NotFound)?;
-        let before = stored.weight(self.sizes.weights);
-        if stored.open(unpacked) {
-            let after = stored.weight(self.sizes.weights);
+        if stored.is_packed_and_pending() {
+            let record = self.recent.remove(id).unwrap_or_else(|| {
+                let mut record = unpacked.unwrap_or_else(|| stored.record().into_owned());
+                record.reopen();
+                Arc::new(record)
+            });
+            let (before, after) = (stored.weight(self.sizes.weights), record.weight());
             self.sizes.resize_live(before, after);
-            self.prefixes.sum_of(&stored.record()).resize(before, after);
+            self.prefixes.sum_of(&record).resize(before, after);
+            *stored = StoredTask::Whole(record);
         }
         stored.live_mut().ok_or(Refused::Ended)
     }
@@ -213,7 +227,11 @@ impl Records {
 
     fn put(&mut self, record: Record) {
         let (id, account, sum) = (record.id(), Account::of(&record), self.prefixes.sum_of(&record));
-        let stored = StoredTask::from(record);
+        let record = Arc::new(record);
+        let stored = StoredTask::from(record.clone());
+        if stored.is_packed_and_pending() {
+            self.recent.insert(record);
+        }
         let weight = stored.weight(self.sizes.weights);
         self.sizes.add(account, weight);
         sum.resize(0, weight);
@@ -221,6 +239,7 @@ impl Records {
     }
 
     fn take(&mut self, id: TaskId) -> Record {
+        self.recent.remove(id);
         let stored = self.all.remove(&id).expect("the caller has found it");
         let weight = stored.weight(self.sizes.weights);
         let record = Arc::unwrap_or_clone(stored.into_record());

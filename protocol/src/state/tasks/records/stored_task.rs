@@ -69,15 +69,9 @@ impl StoredTask {
         }
     }
 
-    /// Unpacks the record if the task has not ended. Returns true if the form has changed. `unpacked` is the result
-    /// of [`Self::record`], if the caller still has it.
-    pub(in crate::state::tasks) fn open(&mut self, unpacked: Option<Record>) -> bool {
-        let Self::Packed(task) = self else { return false };
-        let Head { stage: TaskStage::Pending, .. } = task.head() else { return false };
-        let mut record = unpacked.unwrap_or_else(|| task.unpack());
-        record.reopen();
-        *self = Self::Whole(Arc::new(record));
-        true
+    /// Returns true if the record must be unpacked before its task can get another state.
+    pub(super) fn is_packed_and_pending(&self) -> bool {
+        matches!(self, Self::Packed(task) if task.head().stage == TaskStage::Pending)
     }
 
     /// Returns the record, and unpacks it if necessary.
@@ -98,8 +92,9 @@ impl StoredTask {
 
     /// Returns the size that the record counts for, in bytes.
     pub(in crate::state::tasks) fn weight(&self, weights: Weights) -> u64 {
-        let Self::Packed(task) = self else {
-            return self.record().weight();
+        let task = match self {
+            Self::Whole(record) => return record.weight(),
+            Self::Packed(task) => task,
         };
         let Head { once_key, stage, .. } = task.head();
         // The once key counts twice, because the index of once keys has a copy.
@@ -130,9 +125,9 @@ impl StoredTask {
     }
 }
 
-impl From<Record> for StoredTask {
-    fn from(record: Record) -> Self {
-        let mut stored = Self::Whole(Arc::new(record));
+impl From<Arc<Record>> for StoredTask {
+    fn from(record: Arc<Record>) -> Self {
+        let mut stored = Self::Whole(record);
         stored.settle();
         stored
     }
@@ -155,7 +150,8 @@ impl PackedTask {
         let once = u16::try_from(once).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
         let once = if record.options.is_empty() { once } else { once | HAS_OPTIONS };
         let mut bytes = Vec::with_capacity(record.spec().size() + record.content_bytes() + 2 * RECORD_BYTES as usize);
-        bytes.extend(record.digest().to_le_bytes().into_iter().chain(once.to_le_bytes()));
+        bytes.extend_from_slice(&record.digest().to_le_bytes());
+        bytes.extend_from_slice(&once.to_le_bytes());
         let encoded = match &record.options {
             options if options.is_empty() => wire::encode_into(record, &mut bytes, wire::MAX_MESSAGE),
             options => wire::encode_into(&(record, options), &mut bytes, wire::MAX_MESSAGE),
@@ -212,6 +208,6 @@ impl StoredTask {
     /// Creates the form again from the content, and compares it.
     pub(in crate::state::tasks) fn assert_coherent(&self) {
         let record = self.record();
-        assert_eq!(Self::from(record.rehashed()), *self, "a digest of {} drifted, or its form", record.id());
+        assert_eq!(Self::from(Arc::new(record.rehashed())), *self, "a digest of {} drifted, or its form", record.id());
     }
 }
