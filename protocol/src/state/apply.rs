@@ -164,11 +164,12 @@ impl State {
     }
 
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        if matches!(operation, Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_)) {
+            return self.change_keys(operation, changes);
+        }
         let taken = self.bytes();
         let (room, now) = (self.quota.left(taken), self.now());
         let share = self.share_of_tasks();
-        let room_beside_tasks = self.room_beside_tasks();
-        let marks = self.share_of_marks();
         let ceilings = self.prefix_quotas.beside(&self.keys);
         let allowance = Allowance { ceilings, ..Allowance::new(self.quota, taken, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -208,7 +209,7 @@ impl State {
             Operation::Undo { task, fence, by } => {
                 self.tasks.add_undo(*task, *fence, &TaskDefinition::verbatim((**by).clone()), room)
             }
-            Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => self.change_keys(operation, changes),
+            Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => unreachable!("keys come first"),
             Operation::Report { task, fence, report } => self.tasks.report((*task, *fence), report, room, step),
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
@@ -219,11 +220,17 @@ impl State {
                 if let RightOperation::Claim(claim) = operation {
                     self.clients.require(claim.session)?;
                 }
-                self.rights.execute(operation, room_beside_tasks, step)
+                let room = self.room_beside_tasks();
+                let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+                self.rights.execute(operation, room, step)
             }
             Operation::Shards(operation) => self.change_shards(operation, changes),
             Operation::Actors(operation) => self.change_actors(operation, changes),
-            Operation::Counter(operation) => self.counters.execute(operation, room_beside_tasks, marks, step),
+            Operation::Counter(operation) => {
+                let (room, marks) = (self.room_beside_tasks(), self.share_of_marks());
+                let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+                self.counters.execute(operation, room, marks, step)
+            }
             Operation::Roster(change) => {
                 self.change_roster(*change, changes)?;
                 Ok(Answer::Ok)

@@ -470,7 +470,8 @@ impl State {
 
     /// Returns the size of all data as it counts against keys, rights, counters and actors, in bytes.
     fn charged_bytes(&self) -> u64 {
-        self.charge_of_tasks() + self.bytes_beside_tasks()
+        let others = self.bytes_beside_tasks();
+        self.quota.charge(self.version, self.tasks.bytes(), others) + others
     }
 
     fn share_of_tasks(&self) -> bounds::Share {
@@ -492,7 +493,7 @@ impl State {
     /// Returns the approximate size of a snapshot image of them, in bytes.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
-        self.tasks.image_bytes() + (self.bytes() - self.tasks.bytes()) / 2
+        self.tasks.image_bytes() + self.bytes_beside_tasks() / 2
     }
 
     /// Returns the hash of the whole state, which is equal on all replicas that applied the same entries. Takes constant time.
