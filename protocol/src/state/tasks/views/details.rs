@@ -121,6 +121,10 @@ impl Tasks {
         part: TaskPart,
         now: ClusterTime,
     ) -> Vec<Option<TaskDetails>> {
+        // A single task always fits, and measuring it would encode it.
+        if let [task] = *tasks {
+            return vec![self.details_of(task, part, now)];
+        }
         let all = tasks.iter().take(MAX_PAGE).map(|&task| self.details_of(task, part, now));
         fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
     }
@@ -141,7 +145,7 @@ impl Tasks {
         if part == TaskPart::Notable && !is_notable() {
             return None;
         }
-        let record = self.records.get(&task)?.record();
+        let record = self.records.read(task)?;
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
         let kept_start = definition.options.input_start.take();
@@ -167,42 +171,41 @@ impl Tasks {
                 definition.options.origin = Some(Box::new(self.origin_of(task)));
             }
         }
-        let brief = TaskDetails {
-            failures: record.failures,
-            deaths: record.deaths,
-            replay: self.successor_of(&record),
-            progress,
-            warning: notes.warning.filter(|_| stage == TaskStage::Done),
-            awaits: notes.awaits,
-            job_limit: self.jobs.reached_limit(task),
-            is_job_paused: self.jobs.pauses(task),
-            is_acknowledged: self.acknowledged.may_give_way(task, stage),
-            is_delivered: notes.is_delivered && !self.pins.has(task),
-            is_held,
-            ..TaskDetails::new(task, stage, definition)
-        };
-        let mut brief = self.with_steps(brief);
+        let mut details = TaskDetails::new(task, stage, definition);
+        (details.failures, details.deaths) = (record.failures, record.deaths);
+        details.replay = self.successor_of(&record);
+        details.progress = progress;
+        details.warning = notes.warning.filter(|_| stage == TaskStage::Done);
+        details.awaits = notes.awaits;
+        details.job_limit = self.jobs.reached_limit(task);
+        details.is_job_paused = self.jobs.pauses(task);
+        details.is_acknowledged = self.acknowledged.may_give_way(task, stage);
+        details.is_delivered = notes.is_delivered && !self.pins.has(task);
+        details.is_held = is_held;
+        self.add_step_details(&mut details);
         if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
-            brief.input_start = kept_start.or_else(|| record.input_start());
-            brief.has_children = self.workflows.has_children(task);
-            brief.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
+            details.input_start = kept_start.or_else(|| record.input_start());
+            details.has_children = self.workflows.has_children(task);
+            details.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
         }
-        Some(match part {
-            TaskPart::Brief | TaskPart::Notable => brief,
-            TaskPart::Row => TaskDetails { plan: self.plan_of(task), ..brief },
-            TaskPart::Input => TaskDetails { unmet: self.unmet_of(task), ..brief },
-            TaskPart::View => TaskDetails {
-                view: Some(record.view()),
-                lingers_until: self.lingers_until(&record),
-                dead_followers: if self.version >= Version::V9 { self.dead_followers(task) } else { Vec::new() },
-                plan: self.plan_of(task),
-                unmet: self.unmet_of(task),
-                limit_wait: self.limit_wait(task, now),
-                stopping: self.stopping_of(task),
-                runners: self.runners_of(task),
-                cancelled_output: notes.output,
-                ..brief
-            },
-        })
+        match part {
+            TaskPart::Brief | TaskPart::Notable => {}
+            TaskPart::Row => details.plan = self.plan_of(task),
+            TaskPart::Input => details.unmet = self.unmet_of(task),
+            TaskPart::View => {
+                details.view = Some(record.view());
+                details.lingers_until = self.lingers_until(&record);
+                if self.version >= Version::V9 {
+                    details.dead_followers = self.dead_followers(task);
+                }
+                details.plan = self.plan_of(task);
+                details.unmet = self.unmet_of(task);
+                details.limit_wait = self.limit_wait(task, now);
+                details.stopping = self.stopping_of(task);
+                details.runners = self.runners_of(task);
+                details.cancelled_output = notes.output;
+            }
+        }
+        Some(details)
     }
 }

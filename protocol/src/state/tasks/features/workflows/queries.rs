@@ -86,7 +86,7 @@ impl Tasks {
     }
 
     /// Adds the facts about the steps of a task.
-    pub(in crate::state::tasks) fn with_steps(&self, mut details: TaskDetails) -> TaskDetails {
+    pub(in crate::state::tasks) fn add_step_details(&self, details: &mut TaskDetails) {
         details.steps = self.count_steps(details.task);
         details.queued_signals = self.workflows.inbox.queued(details.task);
         let mut awaited = self.workflows.awaited_by(details.task);
@@ -95,7 +95,6 @@ impl Tasks {
         details.is_closing = self.workflows.is_closing(details.task);
         details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
         details.needs_resume = matches!(self.workflows.standings.get(&details.task), Some(Standing::Halted { .. }));
-        details
     }
 
     pub(in crate::state) fn count_steps(&self, task: TaskId) -> u32 {
