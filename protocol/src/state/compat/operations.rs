@@ -15,10 +15,15 @@ impl Operation {
     pub fn submit(definitions: Vec<TaskDefinition>) -> Self {
         let (mut tasks, mut plans, mut packed) =
             (Vec::with_capacity(definitions.len()), BTreeMap::new(), BTreeMap::new());
-        for (index, TaskDefinition { spec, plan, options }) in (0..).zip(definitions) {
-            tasks.push(spec);
-            plans.extend((plan != TaskPlan::default()).then_some((index, plan)));
-            packed.extend((options != Options::new()).then(|| (index, options.into())));
+        let no_plan = TaskPlan::default();
+        for (index, task) in (0..).zip(definitions) {
+            tasks.push(task.spec);
+            if task.plan != no_plan {
+                plans.insert(index, task.plan);
+            }
+            if !task.options.is_empty() {
+                packed.insert(index, task.options.into());
+            }
         }
         if packed.is_empty() {
             without_options(tasks, plans)

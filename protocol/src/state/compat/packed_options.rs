@@ -43,7 +43,7 @@ impl From<Options> for PackedOptions {
             options.attached_to.take().map(Entry::AttachedTo),
             options.replay_of.take().map(Entry::ReplayOf),
             options.trace_state.take().map(Entry::TraceState),
-            (options != Options::new()).then(|| Entry::Numbered(Box::new(options))),
+            (!options.is_empty()).then(|| Entry::Numbered(Box::new(options))),
         ];
         Self(entries.into_iter().flatten().collect())
     }
@@ -69,13 +69,11 @@ impl PackedOptions {
 
     /// Returns the options of a recorded task. An old record has some of them only in its once key.
     pub(crate) fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
-        let options = self.unpack();
-        Options {
-            attached_to: self.session_for(once_key),
-            replay_of: options.replay_of.or_else(|| replayed_task(kind, once_key)),
-            schedule: self.schedule_for(once_key).map(str::to_owned),
-            ..options
-        }
+        let mut options = self.unpack();
+        options.attached_to = self.session_for(once_key);
+        options.replay_of = options.replay_of.or_else(|| replayed_task(kind, once_key));
+        options.schedule = self.schedule_for(once_key).map(str::to_owned);
+        options
     }
 
     /// Returns [`Options::attached_to`] of a recorded task without unpacking the list.

@@ -13,6 +13,7 @@ pub(in crate::state) mod policy;
 pub(in crate::state) mod resources;
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -179,9 +180,15 @@ impl From<TaskSpec> for TaskDefinition {
 }
 
 impl Options {
+    /// Returns true if no option is set.
+    pub(crate) fn is_empty(&self) -> bool {
+        static NONE: LazyLock<Options> = LazyLock::new(Options::new);
+        *self == *NONE
+    }
+
     /// Returns an upper bound of the size in any encoding, in bytes.
     pub(crate) fn size(&self) -> usize {
-        PackedOptions::from(self.clone()).size()
+        if self.is_empty() { 0 } else { PackedOptions::from(self.clone()).size() }
     }
 
     /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
