@@ -92,7 +92,8 @@ impl State {
 
     /// Ends the waits for a task if it has ended.
     pub(super) fn deliver_result(&mut self, task: TaskId, changes: &mut Vec<ClusterChange>) {
-        let copies = self.actors.waits.ids(Awaited::Task(task)).count();
+        let waits = &self.actors.waits;
+        let copies = if waits.rows.is_empty() { 0 } else { waits.ids(Awaited::Task(task)).count() };
         if copies == 0 {
             return;
         }

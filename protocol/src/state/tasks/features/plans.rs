@@ -218,7 +218,7 @@ impl Plans {
 
     /// Returns true if other tasks wait for the end of this one.
     pub(in crate::state::tasks) fn has_followers(&self, task: TaskId) -> bool {
-        others(&self.followers, task).next().is_some()
+        !self.followers.is_empty() && others(&self.followers, task).next().is_some()
     }
 
     /// Returns the date and all plans as records of a snapshot image. They come after the tasks.

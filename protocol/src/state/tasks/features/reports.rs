@@ -125,7 +125,9 @@ impl Reports {
     /// Removes the reports that end with an attempt or with its task. The task is in this stage afterwards.
     pub(in crate::state::tasks) fn end_attempt(&mut self, task: TaskId, stage: TaskStage) {
         self.forget_progress(task);
-        self.set_notes(task, self.notes_of(task).kept_in(stage));
+        if let Some(notes) = self.notes.get(&task).cloned() {
+            self.set_notes(task, notes.kept_in(stage));
+        }
         if stage == TaskStage::Done {
             self.forget_checkpoint(task);
         }

@@ -130,6 +130,9 @@ impl Undo {
 
     /// Removes the last record of a task.
     fn pop(&mut self, task: TaskId) -> Option<Arc<TaskDefinition>> {
+        if self.records.is_empty() {
+            return None;
+        }
         let is_first = is_on(Bug::UndoesForwards);
         let (number, _) = if is_first { self.of(task).next() } else { self.of(task).next_back() }?;
         let undo = self.records.remove(&(task, number))?;

@@ -90,7 +90,8 @@ impl Jobs {
 
     /// Returns true if children from before a restart of this task have not ended and stopped.
     pub(in crate::state::tasks) fn has_leftovers(&self, owner: TaskId) -> bool {
-        self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
+        !self.leftovers.is_empty()
+            && self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
     }
 
     /// Returns the entry of a job with this status among the leftovers.

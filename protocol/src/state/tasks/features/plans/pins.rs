@@ -31,7 +31,7 @@ pub(in crate::state::tasks) struct Pins {
 impl Pins {
     /// Returns true if the record of this task must stay.
     pub(in crate::state::tasks) fn has(&self, task: TaskId) -> bool {
-        self.first_follower(task).is_some()
+        !self.by_task.is_empty() && self.first_follower(task).is_some()
     }
 
     pub(in crate::state::tasks) fn first_follower(&self, task: TaskId) -> Option<TaskId> {
@@ -44,7 +44,7 @@ impl Pins {
 
     /// Records that a task has ended and stopped.
     pub(in crate::state::tasks) fn on_end(&mut self, follower: TaskId) {
-        if others(&self.by_follower, follower).next().is_some() {
+        if !self.by_follower.is_empty() && others(&self.by_follower, follower).next().is_some() {
             self.ended.insert(follower);
         }
     }
