@@ -111,7 +111,8 @@ impl Clients {
     /// Decides whether request `seq` is executed, after deleting the replies that the client has received.
     pub(super) fn admit(&mut self, id: SessionId, seq: Seq, first_incomplete: Seq) -> Admission {
         self.forget_before(id, first_incomplete);
-        let Some(window) = self.sessions.holder_mut(id) else { return refuse(Refused::SessionExpired) };
+        let Some(session) = self.sessions.get(id) else { return refuse(Refused::SessionExpired) };
+        let window = &session.holder;
         if seq < window.first_incomplete {
             return refuse(Refused::Stale(seq));
         }

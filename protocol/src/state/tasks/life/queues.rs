@@ -63,8 +63,13 @@ impl Queues {
         let id = task.id();
         match (task.grant(), task.end()) {
             (Some(grant), _) => {
-                self.granted.entry(grant.session).or_default().insert(id);
-                self.granted_resources.extend(task.options.resources().map(|held| ((grant.session, id), held)));
+                match self.granted.get_mut(&grant.session) {
+                    Some(tasks) => tasks.insert(id),
+                    None => self.granted.entry(grant.session).or_default().insert(id),
+                };
+                if let Some(held) = task.options.resources() {
+                    self.granted_resources.insert((grant.session, id), held);
+                }
             }
             (None, Some(end)) => {
                 self.expire_at(end, id);

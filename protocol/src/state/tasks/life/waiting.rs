@@ -277,7 +277,10 @@ impl WaitingTasks {
         }
         let has_resources = !need.resources.is_empty();
         let (has_tenant, limit) = (!need.tenant.is_empty(), need.time_limit(task.spec()));
-        let queue = self.queues.entry(Arc::new(need)).or_default();
+        let queue = match self.queues.get_mut(&need) {
+            Some(queue) => queue,
+            None => self.queues.entry(Arc::new(need)).or_default(),
+        };
         self.with_resources += usize::from(has_resources && queue.is_empty());
         self.bytes += if queue.is_empty() { bytes } else { 0 };
         self.with_tenant += usize::from(has_tenant && queue.is_empty());

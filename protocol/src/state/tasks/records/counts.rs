@@ -85,7 +85,8 @@ impl LiveCounts {
 impl KindCounts {
     /// Counts a task in its new stage. `before` is the earlier one, unless the task is new.
     pub(super) fn change(&mut self, kind: &str, before: Option<TaskStage>, after: TaskStage) {
-        let mut counts = self.0.get(kind).copied().unwrap_or_default();
+        let known = self.0.get_mut(kind);
+        let mut counts = known.as_deref().copied().unwrap_or_default();
         if let Some(count) = before.and_then(|before| counts.of(before)) {
             *count -= 1;
         }
@@ -94,7 +95,7 @@ impl KindCounts {
         }
         if counts == LiveCounts::default() {
             self.0.remove(kind);
-        } else if let Some(known) = self.0.get_mut(kind) {
+        } else if let Some(known) = known {
             *known = counts;
         } else {
             self.0.insert(kind.into(), counts);
