@@ -386,7 +386,7 @@ impl WaitingTasks {
 
     /// Returns the memory of the queues that these new tasks add, without the tasks, in bytes.
     pub(in crate::state::tasks) fn bytes_of_new<'a>(&self, specs: impl Iterator<Item = &'a TaskSpec>) -> u64 {
-        let mut added = BTreeSet::new();
+        let mut added = Vec::new();
         let mut last = None;
         for spec in specs {
             // Most tasks of a submission need the same, and a comparison is cheaper than a copy.
@@ -396,9 +396,11 @@ impl WaitingTasks {
             }
             let need = Need::of(spec);
             if !self.queues.contains_key(&need) && !self.held_back.contains_key(&need) {
-                added.insert(need);
+                added.push(need);
             }
         }
+        added.sort_unstable();
+        added.dedup();
         added.iter().map(Need::bytes).sum()
     }
 
