@@ -218,42 +218,34 @@ struct Hasher {
     state: u64,
     /// Bytes that do not fill a word yet, lowest first.
     carry: u64,
-    /// The number of used bits of `carry`, always below 64.
-    carried: u32,
     len: u64,
 }
 
 impl Hasher {
     fn new(seed: u64) -> Self {
-        Self { state: seed.wrapping_mul(STEP) ^ STEP, carry: 0, carried: 0, len: 0 }
+        Self { state: seed.wrapping_mul(STEP) ^ STEP, carry: 0, len: 0 }
     }
 
-    fn word(&mut self, word: u64) {
-        if self.carried == 0 {
-            return self.mix(word);
+    /// Adds the lowest `bytes` bytes of `word`. The bytes above them must be zero.
+    #[inline(always)]
+    fn push(&mut self, word: u64, bytes: u64) {
+        let carried = self.len % 8;
+        let shifted = u128::from(word) << (8 * carried);
+        self.carry |= shifted as u64;
+        self.len = self.len.wrapping_add(bytes);
+        if carried + bytes >= 8 {
+            self.mix(self.carry);
+            self.carry = (shifted >> 64) as u64;
         }
-        self.mix(self.carry | word << self.carried);
-        self.carry = word >> (64 - self.carried);
     }
 
-    /// Adds the lowest `bits` bits of `word` (fewer than 64). The bits above them must be zero.
-    fn part(&mut self, word: u64, bits: u32) {
-        self.carry |= word << self.carried;
-        if self.carried + bits < 64 {
-            self.carried += bits;
-            return;
-        }
-        self.mix(self.carry);
-        // `bits` is below 64, so `carried` is above zero here and the shift is below 64 too.
-        self.carry = word >> (64 - self.carried);
-        self.carried = self.carried + bits - 64;
-    }
-
+    #[inline]
     fn mix(&mut self, word: u64) {
         let product = u128::from(self.state ^ word) * u128::from(FACTOR);
         self.state = (product as u64 ^ (product >> 64) as u64).wrapping_add(STEP);
     }
 
+    #[inline]
     fn finish(mut self) -> u64 {
         self.mix(self.carry);
         self.mix(self.len);
@@ -266,15 +258,14 @@ impl Writer for Hasher {
     // Most calls write one integer. Inlined, they need no loop and no copy.
     #[inline(always)]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        self.len += bytes.len() as u64;
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
-            self.word(u64::from_le_bytes(*word));
+            self.push(u64::from_le_bytes(*word), 8);
         }
         if !rest.is_empty() {
             let mut last = [0; 8];
             last[..rest.len()].copy_from_slice(rest);
-            self.part(u64::from_le_bytes(last), 8 * rest.len() as u32);
+            self.push(u64::from_le_bytes(last), rest.len() as u64);
         }
         Ok(())
     }
