@@ -40,10 +40,10 @@ macro_rules! newtype {
 
 /// Implements `Display` for a newtype with the given format.
 macro_rules! display {
-    ($name:ident, $format:literal) => {
+    ($name:ident, $prefix:literal) => {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, $format, self.0)
+                write_decimal(f, $prefix, self.0)
             }
         }
     };
@@ -54,77 +54,82 @@ newtype! {
     /// the data folder: a node that lost its disk comes back with another identity.
     NodeId
 }
-display!(NodeId, "{:016x}");
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
 
 newtype! {
     /// The number of one process of a node. It is greater than that of every earlier process with the same data folder.
     Incarnation
 }
-display!(Incarnation, "{}");
+display!(Incarnation, "");
 
 newtype! {
     /// An election term. At most one node is elected in it.
     Epoch
 }
-display!(Epoch, "{}");
+display!(Epoch, "");
 
 newtype! {
     /// The position of an entry in the replicated log, counted from one. Indexes are used only inside `consensus` and
     /// `replica`.
     Index
 }
-display!(Index, "{}");
+display!(Index, "");
 
 newtype! {
     /// The replicated counter of changes. Every command that changes the state takes the next value, and every grant in
     /// the command takes a value of its own.
     Revision
 }
-display!(Revision, "{}");
+display!(Revision, "");
 
 newtype! {
     /// A fencing token: the revision at which a right was granted (mastership, attempt, lock, session). Every later
     /// grant in the cluster has a greater one.
     Fence
 }
-display!(Fence, "{}");
+display!(Fence, "");
 
 newtype! {
     /// The number of a task, from a replicated counter. Shown as `t42`.
     TaskId
 }
-display!(TaskId, "t{}");
+display!(TaskId, "t");
 
 newtype! {
     /// The identity of a replicated session of a client or node: the revision of the command that opened it.
     SessionId
 }
-display!(SessionId, "s{}");
+display!(SessionId, "s");
 
 newtype! {
     /// The identity of a client's request for a right, from the time when it waits in line until it ends. It is the
     /// revision of the command that created it.
     ClaimId
 }
-display!(ClaimId, "c{}");
+display!(ClaimId, "c");
 
 newtype! {
     /// The identity of a message to an actor: the revision at which it was appended to the mailbox. Shown as `m42`.
     MessageId
 }
-display!(MessageId, "m{}");
+display!(MessageId, "m");
 
 newtype! {
     /// The identity of a job: the revision of its creation. Shown as `j42`.
     JobId
 }
-display!(JobId, "j{}");
+display!(JobId, "j");
 
 newtype! {
     /// The number of a request within one client session, counted from one without gaps.
     Seq
 }
-display!(Seq, "{}");
+display!(Seq, "");
 
 newtype! {
     /// Nanoseconds on the boot clock of one node. This clock also counts while the machine is suspended. Only
@@ -136,14 +141,14 @@ newtype! {
     /// Milliseconds of replicated time. It advances with the log and stands still while the cluster has no leader.
     ClusterTime
 }
-display!(ClusterTime, "{}");
+display!(ClusterTime, "");
 
 newtype! {
     /// A date, in milliseconds since 1970 (UTC). It comes from the wall clock of a node or from a user, and no guarantee of
     /// the protocol depends on it.
     UnixTime
 }
-display!(UnixTime, "{}");
+display!(UnixTime, "");
 
 /// The identity of a log entry: its index and the epoch in which it was written. The order is the one in which logs are
 /// compared: epoch first.
@@ -248,5 +253,31 @@ impl Add<Duration> for ClusterTime {
 
     fn add(self, span: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(span.as_millis()).unwrap_or(u64::MAX)))
+    }
+}
+
+/// Writes a number after a prefix of at most one letter. Most answers have ids, and `write!` is much slower.
+fn write_decimal(f: &mut fmt::Formatter<'_>, prefix: &str, mut number: u64) -> fmt::Result {
+    let digits = number.checked_ilog10().unwrap_or(0) as usize + 1;
+    let mut buffer = [0_u8; 21];
+    let text = &mut buffer[..prefix.len() + digits];
+    text[..prefix.len()].copy_from_slice(prefix.as_bytes());
+    for digit in text[prefix.len()..].iter_mut().rev() {
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
+    }
+    f.write_str(std::str::from_utf8(text).expect("digits are ASCII"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_shown_as_its_prefix_and_its_number() {
+        for number in (0..20).map(|power| 10_u64.pow(power)).flat_map(|it| [it - 1, it]).chain([u64::MAX]) {
+            assert_eq!(TaskId(number).to_string(), format!("t{number}"));
+            assert_eq!(Revision(number).to_string(), number.to_string());
+        }
     }
 }
