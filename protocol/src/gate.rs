@@ -23,13 +23,18 @@ pub struct DiskGate {
 
 impl DiskGate {
     /// Returns `outgoing` if it may be sent now. Otherwise keeps it.
+    #[inline]
     pub fn pass(&mut self, outgoing: Outgoing) -> Option<Outgoing> {
         if outgoing.after.is_none_or(|seq| seq <= self.durable) || is_on(Bug::GateStandsOpen) {
             return Some(outgoing);
         }
+        self.hold(outgoing);
+        None
+    }
+
+    fn hold(&mut self, outgoing: Outgoing) {
         self.held.retain(|held| !is_said_by(held, &outgoing));
         self.held.push_back(outgoing);
-        None
     }
 
     /// Notes that all batches up to `seq` are durable, and returns the messages that waited for them.

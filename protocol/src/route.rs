@@ -6,6 +6,7 @@ use crate::types::{Incarnation, NodeId};
 use crate::{client, master, replica, worker};
 
 /// Returns the state machine input for a message of an authenticated peer.
+#[inline]
 #[must_use]
 pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -> Local {
     match body {
