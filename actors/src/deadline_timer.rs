@@ -49,9 +49,12 @@ impl DeadlineTimer {
             return;
         }
         if let Some(at) = self.set.filter(|at| *at <= deadline) {
+            if deadline.since(at) < EARLY {
+                return;
+            }
             let now = clock.now();
             // A timer that is due is about to ring. If it were moved each time, it would never ring.
-            if deadline.since(at) < EARLY || at <= now || now < self.stays_until {
+            if at <= now || now < self.stays_until {
                 return;
             }
             self.stays_until = now + EARLY;

@@ -12,7 +12,7 @@
 //! * Messages to other nodes leave together, at the latest when the actor [ends its batch](MachineDriver::end_batch) of
 //!   inputs.
 
-use std::io;
+use std::{io, mem};
 
 use protocol::effects::{Effects, Event, Local};
 use protocol::gate::DiskGate;
@@ -41,6 +41,8 @@ pub(crate) struct MachineDriver<M> {
     effects: Effects,
     gate: DiskGate,
     timer: DeadlineTimer,
+    /// True if this batch has messages for other nodes.
+    must_flush: bool,
 }
 
 impl<M: Machine> MachineDriver<M> {
@@ -54,7 +56,7 @@ impl<M: Machine> MachineDriver<M> {
             let outbound = outbound.clone();
             move || outbound.deliver(M::TICK())
         })?;
-        Ok(Self { machine, outbound, effects: Effects::new(), gate: DiskGate::default(), timer })
+        Ok(Self { machine, outbound, effects: Effects::new(), gate: DiskGate::default(), timer, must_flush: false })
     }
 
     /// Handles one input and carries out the effects. `publish` receives the events for the application.
@@ -78,32 +80,38 @@ impl<M: Machine> MachineDriver<M> {
     /// Sends the messages that waited until all batches up to `seq` are durable.
     pub(crate) fn open_gate(&mut self, seq: u64) {
         for outgoing in self.gate.open(seq) {
+            self.must_flush |= outgoing.to != self.outbound.node();
             self.outbound.gather(outgoing.to, outgoing.body);
         }
     }
 
     /// Sends the messages that the steps have gathered, and sets the timer. Must follow the last step of each batch.
     pub(crate) fn end_batch(&mut self) {
-        self.outbound.links().flush();
+        if mem::take(&mut self.must_flush) {
+            self.outbound.links().flush();
+        }
         self.timer.set(self.machine.next_deadline(), self.outbound.clock());
     }
 
     fn carry_out(&mut self, publish: impl FnMut(Event)) {
-        for batch in self.effects.persist.drain(..) {
-            self.outbound.persist(batch);
-        }
-        for work in self.effects.images.drain(..) {
-            self.outbound.image(work);
-        }
-        for outgoing in self.effects.send.drain(..) {
+        take_each(&mut self.effects.persist, |batch| self.outbound.persist(batch));
+        take_each(&mut self.effects.images, |work| self.outbound.image(work));
+        take_each(&mut self.effects.send, |outgoing| {
             if let Some(outgoing) = self.gate.pass(outgoing) {
+                self.must_flush |= outgoing.to != self.outbound.node();
                 self.outbound.gather(outgoing.to, outgoing.body);
             }
-        }
-        for local in self.effects.local.drain(..) {
-            self.outbound.deliver(local);
-        }
-        self.effects.publish.drain(..).for_each(publish);
+        });
+        take_each(&mut self.effects.local, |local| self.outbound.deliver(local));
+        take_each(&mut self.effects.publish, publish);
+    }
+}
+
+/// Empties a list of effects, in order. Most lists are empty, and the check costs less than an empty `Drain`.
+#[inline]
+fn take_each<T>(effects: &mut Vec<T>, carry_out: impl FnMut(T)) {
+    if !effects.is_empty() {
+        effects.drain(..).for_each(carry_out);
     }
 }
 

@@ -61,6 +61,10 @@ impl Outbound {
         assert!(self.inner.routes.set(routes).is_ok(), "the actors of a process are started once");
     }
 
+    pub(crate) fn node(&self) -> NodeId {
+        self.inner.node
+    }
+
     pub(crate) fn clock(&self) -> &Clock {
         &self.inner.clock
     }
@@ -93,14 +97,19 @@ impl Outbound {
     }
 
     /// Sends a message together with others, at the latest when the links are flushed.
+    #[inline]
     pub(crate) fn gather(&self, to: NodeId, body: Body) {
         let Inner { node, incarnation, .. } = *self.inner;
         if to == node {
             self.deliver(route::receive(node, incarnation, node, body));
-            return;
+        } else {
+            self.gather_remote(to, &body);
         }
+    }
+
+    fn gather_remote(&self, to: NodeId, body: &Body) {
         let class = body.class();
-        let bytes = match wire::encode(&body, wire::MAX_ENCODED) {
+        let bytes = match wire::encode(body, wire::MAX_ENCODED) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) => {
                 tracing::error!(
@@ -115,7 +124,7 @@ impl Outbound {
             Ok(()) | Err(SendError::NoLink) => {}
             Err(SendError::Busy) => {
                 metrics::counter!("tenure_link_busy_total").increment(1);
-                route::unsent(to, &body).into_iter().for_each(|local| self.deliver(local));
+                route::unsent(to, body).into_iter().for_each(|local| self.deliver(local));
             }
             Err(error @ SendError::TooLong { .. }) => {
                 tracing::error!(target: "actors::outlet", %error, %to, "a message was dropped")
@@ -124,6 +133,7 @@ impl Outbound {
     }
 
     /// Delivers an input to its state machine, if this process has it and it is still running.
+    #[inline]
     pub(crate) fn deliver(&self, local: Local) {
         self.deliver_held(local, Credit::default());
     }
