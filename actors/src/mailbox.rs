@@ -1,20 +1,23 @@
 //! Mailboxes that hand messages to an actor in batches.
 //!
-//! A message of ractor costs more than most steps of a state machine. So senders append to a list, and only the first
-//! of them wakes the actor. The actor takes the whole list. Work that a batch needs only once, such as sending the
-//! gathered messages of the links, follows at its end.
+//! A message of ractor costs more than most steps of a state machine. So the actor gets only one, and serves a list while
+//! it handles that message. Senders append to the list, and the first of them wakes the actor, which takes the whole
+//! list. Work that a batch needs only once, such as sending the gathered messages of the links, follows at its end.
 //!
 //! # Invariants
 //!
 //! * Messages are handled in the order in which they were sent.
 //! * A message never waits for a time. A batch contains what has arrived while the actor or the sender was busy.
 //! * After [`BATCH_MAX`] messages, the other tasks of the thread get their turn.
+//! * Only a kill or a panic ends the actor. A supervisor that stops kills its children.
 //! * When the actor has ended, all its messages are dropped. So no caller waits for an answer that cannot come.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
@@ -37,18 +40,19 @@ pub(crate) trait Recipient: Send + 'static {
 /// The sending end of a mailbox. Cheap to clone.
 pub(crate) struct Mailbox<M> {
     waiting: Arc<Waiting<M>>,
-    actor: ActorRef<Wake>,
 }
 
 impl<M: Send + 'static> Mailbox<M> {
     /// Starts an actor under this supervisor, and returns its mailbox.
     pub(crate) async fn spawn<R: Recipient<Message = M>>(recipient: R, supervisor: ActorCell) -> Self {
-        let waiting = Arc::new(Waiting(Mutex::new(Some(Queue { messages: Vec::new(), is_woken: false }))));
+        let waiting = Arc::new(Waiting(Mutex::new(Some(Queue { messages: Vec::new(), is_woken: false, waker: None }))));
         let state = State { recipient, waiting: waiting.clone(), taken: Vec::new() };
         let name = child_name(&supervisor, R::NAME);
         let spawned = Actor::spawn_linked(Some(name), Batching(PhantomData), state, supervisor).await;
         let (actor, _) = spawned.expect("the name is unique, and the start cannot fail");
-        Self { waiting, actor }
+        // If the actor has ended already, its state closes the mailbox.
+        let _ = actor.cast(Serve);
+        Self { waiting }
     }
 
     /// Adds a message. Returns false, and drops the message, if the actor has ended.
@@ -57,7 +61,7 @@ impl<M: Send + 'static> Mailbox<M> {
         let Some(queue) = waiting.as_mut() else { return false };
         queue.messages.push(message);
         if !is_gathering() || queue.messages.len() >= GATHERED_MAX {
-            self.wake(waiting);
+            Self::wake(waiting);
         } else if queue.messages.len() == 1 {
             // A new task runs after all tasks that are ready.
             drop(waiting);
@@ -67,19 +71,19 @@ impl<M: Send + 'static> Mailbox<M> {
         true
     }
 
-    fn wake(&self, mut waiting: MutexGuard<'_, Option<Queue<M>>>) {
-        let is_due = |queue: &mut Queue<M>| !queue.messages.is_empty() && !mem::replace(&mut queue.is_woken, true);
-        if waiting.as_mut().is_some_and(is_due) {
+    fn wake(mut waiting: MutexGuard<'_, Option<Queue<M>>>) {
+        let Some(queue) = waiting.as_mut().filter(|queue| !queue.messages.is_empty()) else { return };
+        queue.is_woken = true;
+        if let Some(waker) = queue.waker.take() {
             drop(waiting);
-            // If the actor has ended, its state drops the messages.
-            let _ = self.actor.cast(Wake);
+            waker.wake();
         }
     }
 }
 
 impl<M> Clone for Mailbox<M> {
     fn clone(&self) -> Self {
-        Self { waiting: self.waiting.clone(), actor: self.actor.clone() }
+        Self { waiting: self.waiting.clone() }
     }
 }
 
@@ -88,7 +92,7 @@ struct WakeOnDrop<M: Send + 'static>(Mailbox<M>);
 
 impl<M: Send + 'static> Drop for WakeOnDrop<M> {
     fn drop(&mut self) {
-        self.0.wake(self.0.waiting.lock());
+        Mailbox::wake(self.0.waiting.lock());
     }
 }
 
@@ -114,18 +118,32 @@ struct Queue<M> {
     messages: Vec<M>,
     /// True if the actor was told of these messages.
     is_woken: bool,
+    /// The waker of the actor, while it waits.
+    waker: Option<Waker>,
 }
 
 impl<M> Waiting<M> {
     fn lock(&self) -> MutexGuard<'_, Option<Queue<M>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Exchanges the messages for the empty list `taken`, as soon as the actor is told of them.
+    fn poll_take(&self, cx: &Context<'_>, taken: &mut Vec<M>) -> Poll<()> {
+        let mut waiting = self.lock();
+        let queue = waiting.as_mut().expect("the queue ends with the actor");
+        if !mem::take(&mut queue.is_woken) {
+            queue.waker = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        mem::swap(&mut queue.messages, taken);
+        Poll::Ready(())
+    }
 }
 
-/// Tells the actor that messages wait.
-struct Wake;
+/// Tells the actor to serve its mailbox until it is killed.
+struct Serve;
 
-impl ractor::Message for Wake {}
+impl ractor::Message for Serve {}
 
 /// The actor. Its data is in [`State`].
 struct Batching<R>(PhantomData<fn() -> R>);
@@ -138,32 +156,32 @@ struct State<R: Recipient> {
 }
 
 impl<R: Recipient> Actor for Batching<R> {
-    type Msg = Wake;
+    type Msg = Serve;
     type State = State<R>;
     type Arguments = State<R>;
 
-    async fn pre_start(&self, _: ActorRef<Wake>, state: State<R>) -> Result<State<R>, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<Serve>, state: State<R>) -> Result<State<R>, ActorProcessingErr> {
         Ok(state)
     }
 
-    async fn handle(&self, _: ActorRef<Wake>, _: Wake, state: &mut State<R>) -> Result<(), ActorProcessingErr> {
+    async fn handle(&self, _: ActorRef<Serve>, _: Serve, state: &mut State<R>) -> Result<(), ActorProcessingErr> {
         let State { recipient, waiting, taken } = state;
-        if let Some(queue) = waiting.lock().as_mut() {
-            mem::swap(&mut queue.messages, taken);
-            queue.is_woken = false;
-        }
-        let mut messages = taken.drain(..);
         loop {
-            messages.by_ref().take(BATCH_MAX).for_each(|message| recipient.handle(message));
-            recipient.end_batch();
-            if messages.len() == 0 {
-                break;
+            poll_fn(|cx| waiting.poll_take(cx, taken)).await;
+            let mut messages = taken.drain(..);
+            loop {
+                messages.by_ref().take(BATCH_MAX).for_each(|message| recipient.handle(message));
+                recipient.end_batch();
+                if messages.len() == 0 {
+                    break;
+                }
+                tokio::task::yield_now().await;
             }
-            tokio::task::yield_now().await;
+            drop(messages);
+            taken.shrink_to(CAPACITY_KEPT);
+            // A mailbox that is never empty must not starve the other tasks.
+            tokio::task::coop::consume_budget().await;
         }
-        drop(messages);
-        taken.shrink_to(CAPACITY_KEPT);
-        Ok(())
     }
 }
 
@@ -211,15 +229,18 @@ mod tests {
         }
     }
 
-    async fn recorded<M: Send + 'static>() -> (Mailbox<M>, mpsc::UnboundedReceiver<Vec<M>>) {
-        let supervisor = Supervisor::start("test", protocol::NodeId(1), Fatal::default()).await;
+    async fn supervisor() -> ActorCell {
+        Supervisor::start("test", protocol::NodeId(1), Fatal::default()).await.get_cell()
+    }
+
+    async fn recorded<M: Send + 'static>(supervisor: ActorCell) -> (Mailbox<M>, mpsc::UnboundedReceiver<Vec<M>>) {
         let (batches, heard) = mpsc::unbounded_channel();
-        (Mailbox::spawn(Recorder { batch: Vec::new(), batches }, supervisor.get_cell()).await, heard)
+        (Mailbox::spawn(Recorder { batch: Vec::new(), batches }, supervisor).await, heard)
     }
 
     #[tokio::test]
     async fn messages_arrive_in_order_and_in_bounded_batches_and_none_waits_for_others() {
-        let (mailbox, mut batches) = recorded().await;
+        let (mailbox, mut batches) = recorded(supervisor().await).await;
         assert!((0..=BATCH_MAX).all(|number| mailbox.send(number)));
         assert_eq!(batches.recv().await, Some((0..BATCH_MAX).collect()));
         assert_eq!(batches.recv().await, Some(vec![BATCH_MAX]));
@@ -229,7 +250,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_gathering_thread_wakes_the_actor_after_its_other_ready_tasks() {
-        let (mailbox, mut batches) = recorded().await;
+        let (mailbox, mut batches) = recorded(supervisor().await).await;
         gather_calls_of_this_thread();
         let is_woken = || mailbox.waiting.lock().as_ref().unwrap().is_woken;
         (1..GATHERED_MAX).for_each(|number| assert!(mailbox.send(number) && !is_woken()));
@@ -238,10 +259,40 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_actor_whose_mailbox_is_never_empty_lets_other_tasks_run() {
+        /// Sends itself a message for each one that it handles, and reports the number of those that remain.
+        struct Echo(mpsc::UnboundedSender<usize>);
+        struct Again(Mailbox<Again>, usize);
+
+        impl Recipient for Echo {
+            type Message = Again;
+            const NAME: &'static str = "echo";
+
+            fn handle(&mut self, Again(mailbox, left): Again) {
+                if self.0.send(left).is_ok() && left > 0 {
+                    mailbox.send(Again(mailbox.clone(), left - 1));
+                }
+            }
+
+            fn end_batch(&mut self) {}
+        }
+
+        const MANY: usize = 100_000;
+        let (handled, mut heard) = mpsc::unbounded_channel();
+        let mailbox = Mailbox::spawn(Echo(handled), supervisor().await).await;
+        mailbox.send(Again(mailbox.clone(), MANY));
+        assert_eq!(heard.recv().await, Some(MANY));
+        assert!(heard.len() < MANY);
+    }
+
+    #[tokio::test]
     async fn the_messages_of_an_actor_that_has_ended_are_dropped() {
-        let (mailbox, _batches) = recorded::<oneshot::Sender<()>>().await;
+        let supervisor = supervisor().await;
+        let (mailbox, mut batches) = recorded::<oneshot::Sender<()>>(supervisor.clone()).await;
+        mailbox.send(oneshot::channel().0);
+        assert!(batches.recv().await.is_some(), "the actor serves its mailbox");
         let (message, dropped) = oneshot::channel();
-        mailbox.actor.kill();
+        supervisor.get_children()[0].kill();
         mailbox.send(message);
         assert!(dropped.await.is_err());
         assert!(!mailbox.send(oneshot::channel().0));
