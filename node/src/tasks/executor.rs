@@ -190,8 +190,8 @@ impl Handlers {
         let until_end = reports.until_end();
         let (files, began, is_relayed) = (self.files(), Instant::now(), work.pace.is_some());
         let lease = self.lease.clone();
-        let runtime = if is_relayed { &self.relay_runtime } else { &self.runtime };
-        runtime.spawn(async move {
+        // The future is large, and without the box tokio would copy it several times.
+        let attempt = Box::pin(async move {
             // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
             let cancel = if is_relayed { at_once.clone() } else { cancel };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
@@ -244,6 +244,8 @@ impl Handlers {
                 _ => {}
             }
         });
+        let runtime = if is_relayed { &self.relay_runtime } else { &self.runtime };
+        runtime.spawn(attempt);
     }
 
     /// Stops an attempt that has lost its right to run.
