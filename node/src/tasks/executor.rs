@@ -54,7 +54,7 @@ use crate::tasks::http_workers::{HttpWorkers, Pace};
 
 /// The handlers of a node and its running attempts.
 pub(crate) struct Handlers {
-    cluster: String,
+    cluster: Arc<str>,
     by_kind: BTreeMap<String, Arc<dyn RawHandler>>,
     runtime: Handle,
     /// The runtime for the attempts of outside workers. On the thread that serves their requests, no attempt wakes
@@ -108,7 +108,7 @@ impl Handlers {
     pub(crate) fn new(cluster: String, by_kind: BTreeMap<String, Arc<dyn RawHandler>>, runtime: Handle) -> Self {
         let (running, cancel, client) = (Arc::default(), CancellationToken::new(), Arc::new(SetOnce::new()));
         Self {
-            cluster,
+            cluster: cluster.into(),
             by_kind,
             relay_runtime: runtime.clone(),
             runtime,
@@ -206,10 +206,8 @@ impl Handlers {
             } else {
                 AttemptSpan::default()
             };
-            let cx = TaskCx::new(&run, &cluster, ending, client)
-                .under(lease)
-                .reporting_to(reports)
-                .in_trace(span.exported());
+            let cx =
+                TaskCx::new(&run, cluster, ending, client).under(lease).reporting_to(reports).in_trace(span.exported());
             let end = {
                 let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.

@@ -42,7 +42,6 @@ use crate::handler::task_error::TaskError;
 pub struct TaskCx {
     attempt: Attempt,
     fence: Fence,
-    once_key: String,
     headers: BTreeMap<String, String>,
     planned_at: Option<UnixTime>,
     parent: Option<TaskId>,
@@ -68,8 +67,11 @@ pub struct TaskCx {
 }
 
 /// The parts of a context that its clones share.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
+    cluster: Arc<str>,
+    /// A [`default_key`] is set at its first use, because few handlers read it.
+    once_key: OnceLock<String>,
     effects: Effects,
     /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the once key of undone work.
     resumed_key: Option<String>,
@@ -105,11 +107,12 @@ impl Ending {
 
 impl TaskCx {
     #[doc(hidden)]
-    pub fn new(run: &Run, cluster: &str, ending: impl Into<Ending>, client: Client) -> Self {
+    pub fn new(run: &Run, cluster: impl Into<Arc<str>>, ending: impl Into<Ending>, client: Client) -> Self {
         let grant = &run.grant;
-        let key = |given: Option<&str>, task: TaskId| given.map_or_else(|| format!("{cluster}/{task}"), str::to_owned);
-        let child_key = run.options.child_key.as_ref().map(|child| child.text(cluster));
-        let once_key = child_key.unwrap_or_else(|| key(grant.once_key.as_deref(), grant.attempt.task));
+        let cluster: Arc<str> = cluster.into();
+        let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
+        let given_key = child_key.or_else(|| grant.once_key.clone());
+        let key = |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
         let resumed_key = run.options.resumes.as_ref().map(|first| {
             let key = key(first.once_key.as_deref(), first.task);
             match run.options.key_round {
@@ -119,14 +122,18 @@ impl TaskCx {
         });
         let resumed_key = match run.options.restarts {
             0 => resumed_key,
-            round => Some(format!("{}/round-{round}", resumed_key.as_ref().unwrap_or(&once_key))),
+            round => {
+                let key = resumed_key.unwrap_or_else(|| key(given_key.as_deref(), grant.attempt.task));
+                Some(format!("{key}/round-{round}"))
+            }
         };
-        let (ending, shared) = (ending.into(), Arc::new(Shared { resumed_key, ..Shared::default() }));
+        let once_key = given_key.map_or_else(OnceLock::new, OnceLock::from);
+        let (effects, journal, pauses_on_errors, freed) = Default::default();
+        let shared = Arc::new(Shared { cluster, once_key, effects, resumed_key, journal, pauses_on_errors, freed });
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
         Self {
             attempt: grant.attempt,
             fence: grant.fence,
-            once_key,
             headers: run.options.headers.clone(),
             planned_at: run.options.planned_at,
             parent: run.options.parent.map(|parent| parent.task),
@@ -139,7 +146,7 @@ impl TaskCx {
             may_repeat: grant.delivery != Delivery::AtMostOnce,
             restarts: run.options.restarts,
             lease: None,
-            ending,
+            ending: ending.into(),
             shared,
             client,
             reports,
@@ -219,7 +226,7 @@ impl TaskCx {
     /// the parent, unless steps of the child or of an ancestor were undone.
     #[must_use]
     pub fn once_key(&self) -> &str {
-        &self.once_key
+        self.shared.once_key.get_or_init(|| default_key(&self.shared.cluster, self.task()))
     }
 
     /// Returns the headers that the submitter has given to the task, such as a request id.
@@ -478,7 +485,7 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn step_key(&self) -> &str {
-        self.shared.resumed_key.as_deref().unwrap_or(&self.once_key)
+        self.shared.resumed_key.as_deref().unwrap_or_else(|| self.once_key())
     }
 
     fn allocation(&self) -> &Allocation {
@@ -526,6 +533,11 @@ impl TaskCxInternals for TaskCx {
         self.reports.remove_checkpoint(self.effects(), self.task());
         self.effects().take()
     }
+}
+
+/// Returns the once key of a task that was submitted without one.
+fn default_key(cluster: &str, task: TaskId) -> String {
+    format!("{cluster}/{task}")
 }
 
 /// Pause before a checkpoint is sent again in an outage.
