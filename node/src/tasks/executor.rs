@@ -176,8 +176,7 @@ impl Handlers {
         }
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
-        let cancel = self.cancel.child_token();
-        let ending = Ending::from(cancel.clone());
+        let ending = Ending::from(self.cancel.child_token());
         let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
         let at_once = stop.at_once.clone();
         lock(&self.running).insert(fence, stop);
@@ -193,7 +192,7 @@ impl Handlers {
         // The future is large, and without the box tokio would copy it several times.
         let attempt = Box::pin(async move {
             // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
-            let cancel = if is_relayed { at_once.clone() } else { cancel };
+            let cancel = if is_relayed { &at_once } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
             let client = client.lending(work.slot.clone());

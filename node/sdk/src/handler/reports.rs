@@ -14,7 +14,7 @@
 //! * The checkpoint is removed together with the result of the task.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::types::TaskProgress;
@@ -30,14 +30,18 @@ use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_logs::AttemptLog;
+use crate::mutex::lock;
 
 /// The reports of one attempt. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Reports {
+pub struct Reports(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
     log: AttemptLog,
-    progress: Arc<Mutex<Progress>>,
+    progress: Mutex<Progress>,
     /// True if a checkpoint of the task is stored.
-    has_checkpoint: Arc<AtomicBool>,
+    has_checkpoint: AtomicBool,
 }
 
 /// The connection to the future that stores the progress.
@@ -50,34 +54,34 @@ enum Progress {
 }
 
 /// Ends the reports of an attempt when it is dropped.
-pub struct UntilEnd(Reports);
+pub struct UntilEnd(Arc<Shared>);
 
 impl Drop for UntilEnd {
     fn drop(&mut self) {
         self.0.log.close();
-        *self.0.progress.lock().unwrap_or_else(PoisonError::into_inner) = Progress::Ended;
+        *lock(&self.0.progress) = Progress::Ended;
     }
 }
 
 impl Reports {
     /// Creates the reports of an attempt that writes to this log.
     pub fn new(log: AttemptLog) -> Self {
-        Self { log, ..Self::default() }
+        Self(Arc::new(Shared { log, ..Shared::default() }))
     }
 
     /// Returns a guard that ends the reports.
     pub fn until_end(&self) -> UntilEnd {
-        UntilEnd(self.clone())
+        UntilEnd(Arc::clone(&self.0))
     }
 
     /// Returns the log of the attempt.
     pub fn log(&self) -> &AttemptLog {
-        &self.log
+        &self.0.log
     }
 
     /// Sets the progress. The first call starts the future that stores it, on `runtime`.
     pub(crate) fn set_progress(&self, client: &Client, attempt: (Attempt, Fence), runtime: &Handle, now: TaskProgress) {
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = lock(&self.0.progress);
         match &*progress {
             Progress::None => {
                 let (sender, changes) = watch::channel(now);
@@ -97,7 +101,7 @@ impl Reports {
 
     /// Tries to store the last progress at once, because it stays visible while the task waits.
     pub(crate) async fn flush_progress(&self, cx: &TaskCx) {
-        let last = match &*self.progress.lock().unwrap_or_else(PoisonError::into_inner) {
+        let last = match &*lock(&self.0.progress) {
             Progress::Reported(sender) => TaskProgress::clone(&sender.borrow()),
             Progress::None | Progress::Ended => return,
         };
@@ -106,7 +110,7 @@ impl Reports {
     }
 
     pub(crate) async fn store_checkpoint(&self, cx: &TaskCx, state: Bytes) -> Result<(), Error> {
-        self.has_checkpoint.store(true, Ordering::SeqCst);
+        self.0.has_checkpoint.store(true, Ordering::SeqCst);
         if report_keys::are_used(cx.client()).await? {
             return report_keys::store_checkpoint(cx, state).await;
         }
@@ -115,20 +119,20 @@ impl Reports {
 
     pub(crate) async fn stored_checkpoint(&self, client: &Client, attempt: Attempt) -> Result<Option<Bytes>, Error> {
         // The first attempt finds only what it has stored itself.
-        if attempt.number == 1 && !self.has_checkpoint.load(Ordering::SeqCst) {
+        if attempt.number == 1 && !self.0.has_checkpoint.load(Ordering::SeqCst) {
             return Ok(None);
         }
         let query = report_keys::checkpoint_query(client, attempt.task).await?;
         let found: Option<Value> = client.read(query).await?.try_into()?;
         if found.is_some() {
-            self.has_checkpoint.store(true, Ordering::SeqCst);
+            self.0.has_checkpoint.store(true, Ordering::SeqCst);
         }
         Ok(found.map(|found| found.value))
     }
 
     /// Adds the removal of the checkpoint to the effects.
     pub(crate) fn remove_checkpoint(&self, effects: &Effects, task: TaskId) {
-        if self.has_checkpoint.load(Ordering::SeqCst) {
+        if self.0.has_checkpoint.load(Ordering::SeqCst) {
             report_keys::remove_checkpoint(effects, task);
         }
     }

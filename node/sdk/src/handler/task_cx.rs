@@ -83,25 +83,33 @@ struct Shared {
 
 /// The signal that an attempt has lost its right to run.
 #[derive(Clone, Debug)]
-pub struct Ending {
+pub struct Ending(Arc<EndingState>);
+
+#[derive(Debug)]
+struct EndingState {
     cancel: CancellationToken,
     /// True if the handler then has [`LAST_WORDS`] to end, instead of only [`GRACE`].
-    has_time: Arc<AtomicBool>,
+    has_time: AtomicBool,
     /// True if the handler has asked for the longer time.
-    needs_time: Arc<AtomicBool>,
+    needs_time: AtomicBool,
 }
 
 impl From<CancellationToken> for Ending {
     fn from(cancel: CancellationToken) -> Self {
-        Self { cancel, has_time: Arc::default(), needs_time: Arc::default() }
+        Self(Arc::new(EndingState { cancel, has_time: false.into(), needs_time: false.into() }))
     }
 }
 
 impl Ending {
     /// Cancels the attempt. The handler gets more time if no other attempt waits for its end.
     pub fn begin(&self, has_time: bool) {
-        self.has_time.store(has_time, Ordering::SeqCst);
-        self.cancel.cancel();
+        self.0.has_time.store(has_time, Ordering::SeqCst);
+        self.0.cancel.cancel();
+    }
+
+    /// Returns the token that [`Self::begin`] cancels.
+    pub fn token(&self) -> &CancellationToken {
+        &self.0.cancel
     }
 }
 
@@ -299,13 +307,13 @@ impl TaskCx {
     /// # Ok(()) }
     /// ```
     pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
-        self.ending.cancel.cancelled()
+        self.ending.token().cancelled()
     }
 
     /// Returns true if the attempt has lost its right to run.
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
-        self.ending.cancel.is_cancelled()
+        self.ending.token().is_cancelled()
     }
 
     /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
@@ -447,17 +455,22 @@ pub trait TaskCxInternals {
 }
 
 impl TaskCxInternals for TaskCx {
+    #[inline]
     fn reporting_to(mut self, reports: Reports) -> Self {
         self.reports = reports;
         self
     }
 
-    fn under(self, lease: SharedLease) -> Self {
-        Self { lease: Some(lease), ..self }
+    #[inline]
+    fn under(mut self, lease: SharedLease) -> Self {
+        self.lease = Some(lease);
+        self
     }
 
-    fn in_trace(self, span: Option<Span>) -> Self {
-        Self { span, ..self }
+    #[inline]
+    fn in_trace(mut self, span: Option<Span>) -> Self {
+        self.span = span;
+        self
     }
 
     fn span(&self) -> Option<&Span> {
@@ -501,11 +514,11 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn need_time(&self) {
-        self.ending.needs_time.store(true, Ordering::SeqCst);
+        self.ending.0.needs_time.store(true, Ordering::SeqCst);
     }
 
     fn grace(&self) -> Duration {
-        let Ending { has_time, needs_time, .. } = &self.ending;
+        let EndingState { has_time, needs_time, .. } = &*self.ending.0;
         if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
     }
 
