@@ -17,6 +17,7 @@
 
 mod table;
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,9 @@ use bytes::Bytes;
 use protocol::{Attempt, TaskId};
 pub use table::Limits;
 use table::{Found, LogId, Table};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use crate::mutex::lock;
 
 /// The output of the attempts of a node. Cheap to clone.
 #[derive(Clone)]
@@ -55,7 +58,9 @@ struct Store {
 /// An attempt that writes.
 struct Source {
     attempt: Attempt,
-    state: watch::Sender<State>,
+    state: Mutex<State>,
+    /// Announces each change of the state. A reader calls `notified` before it reads the state, and so misses none.
+    changed: Notify,
     /// The position of the next output. Once there is output, only the thread that writes changes it.
     position: AtomicU64,
     /// The number of bytes so far in each [`Stream`] that is kept apart.
@@ -108,9 +113,8 @@ impl TaskLogs {
         if !self.store.limits.allow_any() {
             return AttemptLog::default();
         }
-        let (position, streams, lost, is_slow) = Default::default();
-        let state = watch::Sender::new(State::default());
-        let source = Arc::new(Source { attempt, state, position, streams, lost, is_slow });
+        let (state, changed, position, streams, lost, is_slow) = Default::default();
+        let source = Arc::new(Source { attempt, state, changed, position, streams, lost, is_slow });
         self.store.running().insert(attempt, Arc::clone(&source));
         AttemptLog { target: Some((self.clone(), source)), stream: None }
     }
@@ -122,12 +126,13 @@ impl TaskLogs {
 
     /// Does the same for one stream of the output, or for its end.
     pub async fn read_view(&self, attempt: Attempt, mut view: LogView, mut from: u64, wait: Duration) -> Part {
-        let mut state = self.store.running().get(&attempt).map(|source| source.state.subscribe());
+        let source = self.store.source(attempt);
         let mut expiry = std::pin::pin!(tokio::time::sleep(wait));
         let mut is_expired = wait.is_zero();
         loop {
+            let changed = source.as_ref().map(|source| source.changed.notified());
             // The state comes first. So the data is complete if the attempt had ended.
-            let has_ended = state.as_mut().is_none_or(|state| state.borrow_and_update().has_ended());
+            let has_ended = source.as_ref().is_none_or(|source| source.state().has_ended());
             let store = Arc::clone(&self.store);
             let found = tokio::task::spawn_blocking(move || store.read(attempt, view, from)).await;
             // This fails only if the process is ending.
@@ -138,10 +143,9 @@ impl TaskLogs {
             }
             // The start of a tail must not move with the end.
             (from, view.tail_bytes) = (offset, None);
-            let Some(news) = &mut state else { continue };
+            let Some(changed) = changed else { continue };
             tokio::select! {
-                // The sender is gone when all output is stored.
-                changed = news.changed() => if changed.is_err() { state = None },
+                () = changed => {}
                 () = &mut expiry => is_expired = true,
             }
         }
@@ -149,10 +153,8 @@ impl TaskLogs {
 
     /// Returns the end of an attempt's output, at most 256 KiB. Waits up to a second for output that is not stored yet.
     pub async fn tail(&self, attempt: Attempt) -> Option<Part> {
-        let state = self.store.running().get(&attempt).map(|source| source.state.subscribe());
-        if let Some(mut state) = state {
-            let stored = async { state.wait_for(|state| state.waiting == 0).await.is_ok() };
-            let _ = tokio::time::timeout(TAIL_TIMEOUT, stored).await;
+        if let Some(source) = self.store.source(attempt) {
+            let _ = tokio::time::timeout(TAIL_TIMEOUT, source.stored()).await;
         }
         let store = Arc::clone(&self.store);
         let found =
@@ -217,7 +219,7 @@ impl Store {
             // A reader notices the gap.
             let _ = self.table().append(LogId { attempt: source.attempt, stream: Some(stream) }, at, &bytes);
         }
-        source.state.send_modify(|state| state.waiting -= 1);
+        source.change(|state| state.waiting -= 1);
         self.forget(&source);
     }
 
@@ -236,12 +238,16 @@ impl Store {
 
     /// Removes an attempt from the running ones if it has ended and all of its output is stored.
     fn forget(&self, source: &Arc<Source>) {
-        if source.state.borrow().has_ended() {
-            let mut running = self.running();
-            if running.get(&source.attempt).is_some_and(|known| Arc::ptr_eq(known, source)) {
-                running.remove(&source.attempt);
-            }
+        if source.state().has_ended()
+            && let Entry::Occupied(known) = self.running().entry(source.attempt)
+            && Arc::ptr_eq(known.get(), source)
+        {
+            known.remove();
         }
+    }
+
+    fn source(&self, attempt: Attempt) -> Option<Arc<Source>> {
+        self.running().get(&attempt).cloned()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -293,7 +299,7 @@ impl AttemptLog {
     /// Returns true if the attempt has written any output.
     #[must_use]
     pub fn has_output(&self) -> bool {
-        self.target.as_ref().is_some_and(|(_, source)| source.state.borrow().has_output)
+        self.target.as_ref().is_some_and(|(_, source)| source.state().has_output)
     }
 
     /// Begins the output at this position, because another node has what came before. Call it before any output.
@@ -317,7 +323,7 @@ impl AttemptLog {
                 // The note about it comes with the next output.
                 source.send(logs, None, &[], logs.room(&[]));
             }
-            source.state.send_modify(|state| state.is_closed = true);
+            source.change(|state| state.is_closed = true);
             logs.store.forget(source);
         }
     }
@@ -336,6 +342,27 @@ impl TaskLogs {
 }
 
 impl Source {
+    fn state(&self) -> State {
+        *lock(&self.state)
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let result = change(&mut lock(&self.state));
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Waits until no output waits for the disk.
+    async fn stored(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.state().waiting == 0 {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Passes output to the thread that writes, or counts it as lost if there is no room.
     fn send(
         self: &Arc<Self>,
@@ -351,7 +378,7 @@ impl Source {
             self.lost.fetch_add(len, Ordering::Relaxed);
             return;
         };
-        let is_open = self.state.send_if_modified(|state| {
+        let is_open = self.change(|state| {
             state.waiting += usize::from(!state.is_closed);
             state.has_output |= !state.is_closed;
             !state.is_closed
