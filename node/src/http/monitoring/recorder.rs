@@ -3,7 +3,7 @@
 //! `metrics-exporter-prometheus` does the same, but first calibrates a clock by spinning for up to 200 ms. That was a
 //! third of the processor time with which a node starts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -22,9 +22,9 @@ pub(super) struct Recorder {
     histograms: Family<Observations>,
 }
 
-/// The metrics of one type. They are ordered by name, so the samples of a name follow each other.
+/// The metrics of one type.
 #[derive(Default)]
-struct Family<T>(Mutex<BTreeMap<Key, Arc<T>>>);
+struct Family<T>(Mutex<HashMap<Key, Arc<T>>>);
 
 /// The values that a histogram has got.
 #[derive(Default)]
@@ -79,7 +79,8 @@ impl Recorder {
         // A copy, so that no actor waits for the page.
         let (metrics, helps) = (lock(&family.0).clone(), lock(&self.helps));
         let mut described = None;
-        for (key, metric) in &metrics {
+        // The samples of a name must follow each other.
+        for (key, metric) in BTreeMap::from_iter(&metrics) {
             let name = key.name();
             if described.replace(name) != Some(name) {
                 page.describe(name, kind(name), helps.get(name).map_or(name, |help| help));
@@ -122,7 +123,8 @@ impl metrics::Recorder for Recorder {
 
 impl<T: Default> Family<T> {
     fn find_or_add(&self, key: &Key) -> Arc<T> {
-        lock(&self.0).entry(key.clone()).or_default().clone()
+        let mut metrics = lock(&self.0);
+        metrics.get(key).cloned().unwrap_or_else(|| metrics.entry(key.clone()).or_default().clone())
     }
 }
 
