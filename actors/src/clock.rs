@@ -29,6 +29,7 @@ impl Clock {
     }
 
     /// Returns the time. It never goes back.
+    #[inline]
     #[must_use]
     pub fn now(&self) -> Nanos {
         self.rated.as_ref().map_or_else(now, |rated| lock(rated).at(now()))
@@ -69,6 +70,7 @@ fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
 /// No clock of Linux counts the time in which a hypervisor has paused a virtual machine. Only lease reads and the
 /// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in
 /// `docs/internals/protocol.md`).
+#[inline]
 #[must_use]
 pub fn now() -> Nanos {
     Nanos(u64::try_from(platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))

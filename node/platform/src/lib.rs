@@ -335,6 +335,7 @@ pub fn is_relative_to_process(path: &Path) -> bool {
 }
 
 /// Returns the time since the machine booted, including the time in which it slept.
+#[inline]
 #[must_use]
 pub fn uptime() -> Duration {
     clock_gettime(CLOCK).expect("the boot clock exists").into()
