@@ -113,23 +113,27 @@ impl Batch {
 
     /// Takes the commands for one entry, which begins with `date`. While the log has no room, it takes only urgent ones.
     pub(super) fn take(&mut self, date: Option<Command>, has_room: bool) -> Taken {
-        let mut commands = Vec::from_iter(date);
-        let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
         let mut taken = 0;
-        for lane in [Some(&mut self.urgent), has_room.then_some(&mut self.asked)].into_iter().flatten() {
-            while let Some((command, size, waiter)) = lane.pop_within(ENTRY_SIZE, taken) {
-                taken += size;
-                proposed.waiters.extend(waiter.map(|waiter| Placed { place: commands.len(), waiter }));
-                proposed.has_decisions |=
-                    waiter.is_none() && !matches!(command, Command::Heard { .. } | Command::Ticks(_));
-                commands.push(command);
+        let urgent = self.urgent.count_fitting(&mut taken);
+        let asked = if has_room { self.asked.count_fitting(&mut taken) } else { 0 };
+        let mut commands: Vec<&Command> = Vec::with_capacity(1 + urgent + asked);
+        commands.extend(date.as_ref());
+        let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
+        for (command, _, waiter) in self.urgent.waiting.range(..urgent).chain(self.asked.waiting.range(..asked)) {
+            match *waiter {
+                Some(waiter) => proposed.waiters.push(Placed { place: commands.len(), waiter }),
+                None => proposed.has_decisions |= !matches!(command, Command::Heard { .. } | Command::Ticks(_)),
             }
+            commands.push(command);
         }
         let mut payload = Vec::with_capacity(taken + COMMAND_BYTES);
         wire::encode_into(&commands, &mut payload, wire::MAX_ENCODED).expect("the size was checked when it was taken");
         // The log keeps the payload for a while, so the unused capacity is released.
         payload.shrink_to_fit();
-        Taken { payload: Bytes::from(payload), commands: commands.len(), proposed }
+        let commands = commands.len();
+        self.urgent.remove_first(urgent);
+        self.asked.remove_first(asked);
+        Taken { payload: Bytes::from(payload), commands, proposed }
     }
 
     /// Removes all commands and returns the requests that waited for them.
@@ -144,11 +148,21 @@ impl Batch {
 }
 
 impl Lane {
-    /// Takes the next command, if it is the first of an entry or fits beside the bytes that were taken.
-    fn pop_within(&mut self, limit: usize, taken: usize) -> Option<(Command, usize, Option<Waiter>)> {
-        let next = self.waiting.pop_front_if(|(_, size, _)| taken == 0 || taken + *size <= limit)?;
-        self.bytes -= next.1;
-        Some(next)
+    /// Returns how many of the first commands fit into an entry with `taken` bytes, and adds their sizes to these. The
+    /// first command of an entry always fits.
+    fn count_fitting(&self, taken: &mut usize) -> usize {
+        for (count, &(_, size, _)) in self.waiting.iter().enumerate() {
+            if *taken > 0 && *taken + size > ENTRY_SIZE {
+                return count;
+            }
+            *taken += size;
+        }
+        self.waiting.len()
+    }
+
+    fn remove_first(&mut self, count: usize) {
+        self.bytes -= self.waiting.range(..count).map(|(_, size, _)| size).sum::<usize>();
+        self.waiting.drain(..count);
     }
 }
 
