@@ -9,7 +9,7 @@
 //!   entries before a snapshot. What it does not know is never a violation.
 //! * Memory and time for each change are bounded, however many tasks there are.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use crate::consensus::{EPOCH_MAX, Message};
@@ -228,12 +228,10 @@ impl Monitor {
             self.report(Rule::OneResult, format!("{attempt} was granted after the end of the task"), effects);
         }
         let live = LiveGrant { fence: grant.fence, session: grant.session, is_judged: false };
-        if let Some(known) = self.grants.get_mut(&task.id) {
+        let has_room = self.grants.len() < GRANTS_MAX || self.grants.contains_key(&task.id);
+        if has_room && let Some(known) = self.grants.insert(task.id, live) {
             let evidence = format!("{attempt} was granted while the grant with fence {} was live", known.fence);
-            *known = live;
             self.report(Rule::OneResult, evidence, effects);
-        } else if self.grants.len() < GRANTS_MAX {
-            self.grants.insert(task.id, live);
         }
     }
 
@@ -346,32 +344,39 @@ impl fmt::Display for Line {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Recent<T> {
     order: VecDeque<T>,
-    known: BTreeSet<T>,
+    /// The same values, ascending. They arrive nearly in this order, so few of them move.
+    sorted: VecDeque<T>,
 }
 
 impl<T> Default for Recent<T> {
     fn default() -> Self {
-        Self { order: VecDeque::new(), known: BTreeSet::new() }
+        Self { order: VecDeque::new(), sorted: VecDeque::new() }
     }
 }
 
 impl<T: Copy + Ord> Recent<T> {
     /// Adds a value, and forgets the oldest one if there are too many. Returns false if the value is known.
     fn add(&mut self, value: T) -> bool {
-        if !self.known.insert(value) {
-            return false;
-        }
+        let Err(place) = self.search(value) else { return false };
+        self.sorted.insert(place, value);
         self.order.push_back(value);
         if self.order.len() > RECENT_MAX
             && let Some(oldest) = self.order.pop_front()
+            && let Ok(place) = self.search(oldest)
         {
-            self.known.remove(&oldest);
+            self.sorted.remove(place);
         }
         true
     }
 
     fn has(&self, value: T) -> bool {
-        self.known.contains(&value)
+        self.search(value).is_ok()
+    }
+
+    /// Returns the place of a value in `sorted`, or as the error the place where it belongs.
+    fn search(&self, value: T) -> Result<usize, usize> {
+        let is_beyond = self.sorted.back().is_none_or(|greatest| *greatest < value);
+        if is_beyond { Err(self.sorted.len()) } else { self.sorted.binary_search(&value) }
     }
 }
 
