@@ -93,6 +93,10 @@ impl Replica {
 
     /// Writes a snapshot when enough has been applied since the last one.
     pub(in crate::replica) fn save(&mut self, now: Nanos, effects: &mut Effects) {
+        // The thresholds only rise below, so most steps need not compute the size of the state.
+        if !self.local_snapshots.should_save(self.compaction) {
+            return;
+        }
         let compaction = self.compaction.for_image(self.state.image_bytes());
         let compaction = if self.snapshot_sender.is_busy(now) { compaction.while_served() } else { compaction };
         if !self.local_snapshots.should_save(compaction) || self.consensus.is_installing() || self.is_broken {
