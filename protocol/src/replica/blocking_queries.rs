@@ -138,8 +138,14 @@ impl BlockingQueries {
     /// Such a query should learn of commits at once.
     pub(super) fn wants_commits(&self) -> bool {
         let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);
-        matches!(first_of(Subject::Task(TaskId(0))), Some(Subject::Task(_)))
-            || first_of(Subject::Keys(String::new())).is_some()
+        !self.is_empty()
+            && (matches!(first_of(Subject::Task(TaskId(0))), Some(Subject::Task(_)))
+                || first_of(Subject::Keys(String::new())).is_some())
+    }
+
+    /// Returns true if a query waits for this subject.
+    pub(super) fn has(&self, subject: &Subject) -> bool {
+        self.queries.contains_key(subject)
     }
 
     /// Returns true if no query waits.

@@ -241,6 +241,9 @@ impl Replica {
 
     /// Repeats the queries that wait for this subject.
     pub(super) fn answer_waiting(&mut self, subject: &Subject, effects: &mut Effects) {
+        if !self.blocking_queries.has(subject) {
+            return;
+        }
         for BlockingQuery { waiter, query, .. } in self.blocking_queries.take(subject) {
             self.answer(waiter, &query, effects);
         }
