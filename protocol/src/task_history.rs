@@ -184,9 +184,8 @@ impl From<&PastTask> for Mark {
 
 impl Ending {
     /// Cuts the input and the texts to the lengths that the history keeps. The texts lose their escape sequences first.
-    #[must_use]
-    pub fn abridged(self) -> PastTask {
-        let Self { mut task, output } = self;
+    pub fn abridge(&mut self) -> &PastTask {
+        let Self { task, output } = self;
         let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(END_MAX))..].to_owned();
         if !task.message.is_empty() {
             task.message = plain(&task.message).into_owned();
@@ -267,7 +266,7 @@ mod tests {
     fn abridged(message: &str, output: impl Into<Bytes>) -> PastTask {
         let input = vec![0; 1_000].into();
         let task = PastTask::new(1, TaskId(1), "a".into(), TaskStage::Failed, 1, None, None, None, None, input);
-        Ending { task: PastTask { message: message.into(), ..task }, output: output.into() }.abridged()
+        Ending { task: PastTask { message: message.into(), ..task }, output: output.into() }.abridge().clone()
     }
 
     #[test]

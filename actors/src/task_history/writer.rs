@@ -51,22 +51,24 @@ impl Writer {
         }
     }
 
-    fn handle(&mut self, Round { news, orders, position, .. }: Round) -> io::Result<()> {
+    fn handle(&mut self, Round { mut news, orders, position, .. }: Round) -> io::Result<()> {
         if self.archive.is_none() && news.is_empty() && orders.is_empty() && !position.has_state() {
             return Ok(());
         }
         let mut archive = self.take_archive(position).inspect_err(|_| self.refuse_searches(&news))?;
         let mut questions = Vec::new();
-        for item in news.into_iter().flatten() {
+        for item in news.iter_mut().flatten() {
             match item {
-                TaskNews::Ended(mut ending) => {
-                    (self.settings.interpret)(&mut ending);
-                    archive.add(&ending.abridged());
+                TaskNews::Ended(ending) => {
+                    (self.settings.interpret)(ending);
+                    archive.add(ending.abridge());
                 }
-                TaskNews::Skipped(mark, cause) => archive.skip(mark, cause),
-                TaskNews::Asked(question) => questions.push(question),
+                TaskNews::Skipped(mark, cause) => archive.skip(*mark, *cause),
+                TaskNews::Asked(question) => questions.push(question.clone()),
             }
         }
+        // A search or an order may take long, and the news have whole inputs and outputs.
+        drop(news);
         // The news of earlier rounds are lost if the archive could not be opened.
         archive.skip(position.mark, GapCause::Disk);
         let result = archive.trim().and(archive.flush());

@@ -59,7 +59,7 @@ impl TaskSet {
     /// Returns true if the set has one of the tasks from `first` to `last`, both included.
     #[must_use]
     pub fn overlaps(&self, first: TaskId, last: TaskId) -> bool {
-        first <= last && self.last_range_in(first, last).is_some()
+        !self.is_empty() && first <= last && self.last_range_in(first, last).is_some()
     }
 
     /// Returns true if the set has no task.
