@@ -38,7 +38,7 @@ macro_rules! newtype {
     };
 }
 
-/// Implements `Display` for a newtype with the given format.
+/// Implements `Display` for a newtype as a prefix and its decimal number.
 macro_rules! display {
     ($name:ident, $prefix:literal) => {
         impl fmt::Display for $name {
