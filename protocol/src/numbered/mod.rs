@@ -176,12 +176,19 @@ pub(crate) struct Fields(Vec<(u16, Bytes)>);
 
 impl Fields {
     /// Adds a field, unless it has its default value.
+    #[inline]
     pub(crate) fn with<T: Serialize + Default + PartialEq>(mut self, number: u16, value: &T) -> Self {
         if *value != T::default() {
-            let bytes = wire::encode(value, usize::MAX).expect("a field is plain data");
-            self.0.insert(self.0.partition_point(|(other, _)| *other < number), (number, bytes.into()));
+            self.insert(number, value);
         }
         self
+    }
+
+    // With this in a function of its own, `with` is small enough to be inlined.
+    #[inline(never)]
+    fn insert<T: Serialize>(&mut self, number: u16, value: &T) {
+        let bytes = wire::encode(value, usize::MAX).expect("a field is plain data");
+        self.0.insert(self.0.partition_point(|(other, _)| *other < number), (number, bytes.into()));
     }
 
     /// Removes a field and decodes it. A missing one has its default value.
