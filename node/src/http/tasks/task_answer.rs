@@ -69,15 +69,17 @@ pub(super) fn was_suspended(view: &TaskView, attempt: u32) -> bool {
 /// Returns an event of a task's history, with fields for programs and a sentence for users.
 fn event(view: &TaskView, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent {
     let attempt = format!("{}#{}", view.id, line.attempt);
+    let mut label: Option<String> = None;
     let (event, text) = match &line.what {
         HistoryEvent::Assigned(node) => {
-            (TaskEventKind::Assigned, format!("{attempt} assigned to {}", own.name_of(*node)))
+            let name = label.insert(own.name_of(*node));
+            (TaskEventKind::Assigned, [attempt.as_str(), " assigned to ", name.as_str()].concat())
         }
         HistoryEvent::Released(cause) => {
             (TaskEventKind::Released, format!("{attempt} taken back: {}", explanation(*cause)))
         }
         HistoryEvent::Done if line.attempt == 0 => (TaskEventKind::Done, "done: a client gave its result".to_owned()),
-        HistoryEvent::Done => (TaskEventKind::Done, format!("{attempt} done: its result is recorded")),
+        HistoryEvent::Done => (TaskEventKind::Done, attempt + " done: its result is recorded"),
         // The task ended between two attempts.
         HistoryEvent::Failed(message) if line.attempt == 0 => (TaskEventKind::Failed, format!("failed: {message}")),
         HistoryEvent::Failed(message) => (TaskEventKind::Failed, format!("{attempt} failed: {message}")),
@@ -90,7 +92,7 @@ fn event(view: &TaskView, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent
     match &line.what {
         HistoryEvent::Assigned(node) => {
             event.node = Some(node.to_string());
-            event.label = Some(own.name_of(*node));
+            event.label = label;
             event.is_suspended = was_suspended(view, line.attempt);
         }
         HistoryEvent::Released(cause) => event.cause = Some((*cause).into()),
