@@ -3,14 +3,16 @@
 //! # Invariants
 //!
 //! * A fence is in at most one of the maps `running`, `ended` and `gone`. Attempts in the first two are held.
+//! * `deadlines` contains exactly the running attempts that have a deadline.
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::loans::Loans;
 use super::message::{Held, Loan};
+use crate::sorting::CollectTree as _;
 use crate::state::{Begun, Depth, Outcome};
 use crate::types::{Attempt, Fence, Nanos};
 
@@ -18,6 +20,7 @@ use crate::types::{Attempt, Fence, Nanos};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempts {
     running: BTreeMap<Fence, Running>,
+    deadlines: BTreeSet<(Nanos, Fence)>,
     pub(super) loans: Loans,
     ended: BTreeMap<Fence, Ended>,
     gone: BTreeMap<Fence, Gone>,
@@ -79,7 +82,8 @@ impl Attempts {
         if self.loans.top_parent().is_some_and(|depth| depth < running.depth) {
             self.loans.on_child();
         }
-        self.running.insert(fence, running);
+        let old = self.running.insert(fence, running).map_or(Nanos::NEVER, |replaced| replaced.deadline);
+        self.move_deadline(fence, old, running.deadline);
     }
 
     /// Records the result of an attempt. The attempt may have ended without running.
@@ -108,7 +112,8 @@ impl Attempts {
     /// Sets the time at which a running attempt must stop.
     pub(super) fn limit(&mut self, fence: Fence, deadline: Nanos) {
         if let Some(running) = self.running.get_mut(&fence).filter(|running| !running.is_late) {
-            running.deadline = deadline;
+            let old = std::mem::replace(&mut running.deadline, deadline);
+            self.move_deadline(fence, old, deadline);
         }
     }
 
@@ -127,8 +132,19 @@ impl Attempts {
     /// Records that a running attempt has exceeded its time limit. It stays held until its handler has returned.
     pub(super) fn time_out(&mut self, fence: Fence) -> Option<Attempt> {
         let running = self.running.get_mut(&fence)?;
+        self.deadlines.remove(&(running.deadline, fence));
         (running.deadline, running.is_late) = (Nanos::NEVER, true);
         Some(running.attempt)
+    }
+
+    /// Returns the earliest time at which a running attempt must stop.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.deadlines.first().map_or(Nanos::NEVER, |&(deadline, _)| deadline)
+    }
+
+    /// Returns the running attempts whose deadlines have come.
+    pub(super) fn late(&self, now: Nanos) -> BTreeSet<Fence> {
+        self.deadlines.range(..=(now, Fence(u64::MAX))).map(|&(_, fence)| fence).collect_tree()
     }
 
     /// Records that the master waits for the end of a handler. Returns false if no such handler is stopping.
@@ -206,7 +222,19 @@ impl Attempts {
     }
 
     fn take(&mut self, fence: Fence) -> Option<Running> {
-        self.running.remove(&fence).inspect(|running| self.loans.on_end(fence, running.depth))
+        let running = self.running.remove(&fence)?;
+        self.move_deadline(fence, running.deadline, Nanos::NEVER);
+        self.loans.on_end(fence, running.depth);
+        Some(running)
+    }
+
+    fn move_deadline(&mut self, fence: Fence, old: Nanos, new: Nanos) {
+        if old != Nanos::NEVER {
+            self.deadlines.remove(&(old, fence));
+        }
+        if new != Nanos::NEVER {
+            self.deadlines.insert((new, fence));
+        }
     }
 
     fn bury(&mut self, fence: Fence, gone: Gone) {

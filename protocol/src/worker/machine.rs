@@ -169,7 +169,7 @@ impl Worker {
         let speak =
             if self.run_state != RunState::Gone && self.listener().is_some() { self.speak_at } else { Nanos::NEVER };
         let end = self.session.map_or(Nanos::NEVER, |session| session.end);
-        let stop = self.attempts.running().values().map(|running| running.deadline).min().unwrap_or(Nanos::NEVER);
+        let stop = self.attempts.next_deadline();
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
         let offer = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
@@ -203,18 +203,15 @@ impl Worker {
             effects.note("the session of this worker has expired, by the clock of this node");
             self.lapse(now, effects);
         }
-        let given_up: Vec<Fence> =
-            self.survivors().filter(|&(_, until)| until <= now).map(|(fence, _)| fence).collect();
-        self.abort(&given_up, AbortCause::SessionLost, effects);
-        let late: Vec<Fence> = self
-            .attempts
-            .running()
-            .iter()
-            .filter(|(_, running)| running.deadline <= now)
-            .map(|(&fence, _)| fence)
-            .collect();
-        for fence in late {
-            self.time_out(fence, effects);
+        if self.lapsed.is_some() {
+            let given_up: Vec<Fence> =
+                self.survivors().filter(|&(_, until)| until <= now).map(|(fence, _)| fence).collect();
+            self.abort(&given_up, AbortCause::SessionLost, effects);
+        }
+        if self.attempts.next_deadline() <= now {
+            for fence in self.attempts.late(now) {
+                self.time_out(fence, effects);
+            }
         }
     }
 
