@@ -27,9 +27,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
 use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{
-    Begun, GpuSet, KeeperRoom, Nesting, Outcome, Refused, Resources, TaskEffect, WorkerOffer, check_result,
-};
+use crate::state::{Begun, GpuSet, KeeperRoom, Nesting, Outcome, Refused, Resources, WorkerOffer, check_result};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -523,9 +521,7 @@ impl Worker {
 
     /// Sends the next large result after one was judged. A link has room for only one large result at a time.
     fn report_large(&self, judged: Fence, effects: &mut Effects) {
-        let ended = self.attempts.ended();
-        let mut in_turn = ended.range(judged..).chain(ended.range(..judged));
-        if let Some((&fence, ended)) = in_turn.find(|(_, ended)| is_large(&ended.outcome)) {
+        if let Some((fence, ended)) = self.attempts.next_large(judged) {
             self.say(ToMaster::Finish { task: ended.attempt.task, fence, outcome: ended.outcome.clone() }, effects);
         }
     }
@@ -598,14 +594,6 @@ impl Worker {
     }
 }
 
-fn is_large(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Done { output, effects } => output.len() + effects.iter().map(TaskEffect::size).sum::<usize>() > LARGE,
-        Outcome::Failed { output, .. } => output.len() > LARGE,
-        Outcome::Suspended(suspension) => suspension.size() > LARGE,
-    }
-}
-
 fn failure(message: &str, retry: bool) -> Outcome {
     Outcome::Failed { message: message.into(), retry, output: bytes::Bytes::new() }
 }
@@ -643,9 +631,6 @@ pub const LAST_WORDS: Duration = Duration::from_secs(2);
 
 /// The time from a hand-back to the next request, at a worker that prefetches. Several hand-backs share that request.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
-
-/// Size in bytes above which a link has no room for two results at once.
-const LARGE: usize = 224 * 1024;
 
 /// The maximum length of a failure message, in bytes.
 const MESSAGE_MAX: usize = 4096;
