@@ -2,13 +2,13 @@
 //!
 //! # Invariants
 //!
-//! * A fence is in at most one of the maps `running`, `ended` and `gone`. Attempts in the first two are held.
+//! * A fence is in at most one of `running`, `ended` and `gone`. Attempts in the first two are held.
 //! * `deadlines` contains exactly the running attempts that have a deadline, and `large` the ended ones with a
 //!   result above [`LARGE`].
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::loans::Loans;
@@ -25,7 +25,8 @@ pub(super) struct Attempts {
     pub(super) loans: Loans,
     ended: BTreeMap<Fence, Ended>,
     large: BTreeSet<Fence>,
-    gone: BTreeMap<Fence, Gone>,
+    /// Sorted by fence. Most attempts are added at the end, or near it.
+    gone: VecDeque<(Fence, Gone)>,
     /// Handlers that were told to stop and have not returned.
     stopping: BTreeMap<Fence, Stopping>,
     /// The highest fence that was dropped from `gone` to limit its size.
@@ -91,7 +92,9 @@ impl Attempts {
     /// Records the result of an attempt. The attempt may have ended without running.
     pub(super) fn end(&mut self, fence: Fence, ended: Ended) {
         self.take(fence);
-        self.gone.remove(&fence);
+        if let Ok(index) = self.search_gone(fence) {
+            self.gone.remove(index);
+        }
         if is_large(&ended.outcome) {
             self.large.insert(fence);
         }
@@ -180,14 +183,13 @@ impl Attempts {
     /// never started.
     pub(super) fn decline(&mut self, fence: Fence, attempt: Attempt) -> bool {
         self.bury(fence, Gone { attempt, end: End::Declined });
-        self.gone.get(&fence).is_some_and(|gone| gone.end == End::Declined)
+        self.gone(fence).is_some_and(|gone| gone.end == End::Declined)
     }
 
     /// Returns the attempt whose handler may still report under this fence, and true if that handler was told to stop.
     pub(super) fn speaker(&self, fence: Fence) -> Option<(Attempt, bool)> {
         let running = self.running.get(&fence).map(|running| (running.attempt, false));
-        running
-            .or_else(|| self.gone.get(&fence).filter(|gone| gone.end == End::Stopped).map(|gone| (gone.attempt, true)))
+        running.or_else(|| self.gone(fence).filter(|gone| gone.end == End::Stopped).map(|gone| (gone.attempt, true)))
     }
 
     /// Returns the running attempts.
@@ -211,7 +213,7 @@ impl Attempts {
     pub(super) fn is_known(&self, fence: Fence) -> bool {
         self.running.contains_key(&fence)
             || self.ended.contains_key(&fence)
-            || self.gone.contains_key(&fence)
+            || self.gone(fence).is_some()
             || fence <= self.forgotten
     }
 
@@ -250,12 +252,26 @@ impl Attempts {
         }
     }
 
+    fn gone(&self, fence: Fence) -> Option<Gone> {
+        self.search_gone(fence).ok().map(|index| self.gone[index].1)
+    }
+
+    /// Returns the index of a gone attempt, or else the index at which it belongs.
+    fn search_gone(&self, fence: Fence) -> Result<usize, usize> {
+        match self.gone.back() {
+            Some(&(last, _)) if fence <= last => self.gone.binary_search_by_key(&fence, |&(other, _)| other),
+            _ => Err(self.gone.len()),
+        }
+    }
+
     fn bury(&mut self, fence: Fence, gone: Gone) {
-        if fence > self.forgotten {
-            self.gone.entry(fence).or_insert(gone);
+        if fence > self.forgotten
+            && let Err(index) = self.search_gone(fence)
+        {
+            self.gone.insert(index, (fence, gone));
         }
         if self.gone.len() > GONE_MAX
-            && let Some((lowest, _)) = self.gone.pop_first()
+            && let Some((lowest, _)) = self.gone.pop_front()
         {
             self.forgotten = lowest;
         }
