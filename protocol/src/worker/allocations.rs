@@ -70,6 +70,10 @@ impl Allocations {
         self.0.remove(&fence);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the attempts that keep resources while they wait, the oldest first, with their processors.
     pub(super) fn keepers(&self) -> impl Iterator<Item = (Fence, u64)> {
         let keepers = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());

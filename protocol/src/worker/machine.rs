@@ -369,9 +369,7 @@ impl Worker {
             self.say(ToMaster::Finish { task: attempt.task, fence, outcome: ended.outcome.clone() }, effects);
             return;
         }
-        let shares = self.shares.iter().flatten();
-        let has_handler =
-            shares.map(|share| &share.kinds).chain([&self.config.offer.kinds]).any(|kinds| kinds.contains(&grant.kind));
+        let has_handler = self.has_handler(&grant.kind);
         // The master may have granted it before it heard that the program for this kind is gone.
         let was_offered = !has_handler && self.shares.is_some();
         let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);

@@ -17,7 +17,7 @@ impl Worker {
         if offer.slots > 0 {
             offer.slots = offer.slots.saturating_add(self.lent);
         }
-        Share::add_all(self.shares.as_deref().unwrap_or_default(), &mut offer);
+        Share::add_all(self.shares(), &mut offer);
         if !self.is_open() {
             offer.slots = 0;
         }
@@ -93,6 +93,13 @@ impl Worker {
 
     /// Announces a change of the resources that parents or leftovers hold.
     pub(super) fn review_resources(&mut self, now: Nanos) {
+        if self.allocations.is_empty()
+            && self.held_by_parents.is_empty()
+            && self.held_by_leftovers.is_empty()
+            && self.taken_gpus.is_empty()
+        {
+            return;
+        }
         let parents =
             self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
         let leftovers = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
@@ -156,8 +163,17 @@ impl Worker {
 
     /// Returns the slots of this worker and its shares, with so many lent ones.
     pub(super) fn slots_with(&self, lent: u32) -> u32 {
-        let shared = self.shares.iter().flatten().map(|share| share.slots);
-        shared.chain([self.config.offer.slots, lent]).fold(0, u32::saturating_add)
+        let shared = self.shares().iter().map(|share| share.slots);
+        shared.fold(self.config.offer.slots.saturating_add(lent), u32::saturating_add)
+    }
+
+    /// Returns true if this worker or one of its shares runs tasks of this kind.
+    pub(super) fn has_handler(&self, kind: &str) -> bool {
+        self.config.offer.kinds.contains(kind) || self.shares().iter().any(|share| share.kinds.contains(kind))
+    }
+
+    fn shares(&self) -> &[Share] {
+        self.shares.as_deref().unwrap_or_default()
     }
 
     /// Returns the least depth of the tasks that this worker takes, if it takes any. One that is ending takes those
