@@ -191,7 +191,11 @@ impl AllGroups {
 
     fn reorder(&mut self, node: NodeId, offer: &WorkerOffer, old: Option<&Listing>, new: Option<&Listing>) {
         self.all.reorder(node, old, new);
-        self.named.change(offer, |group| {
+        // The groups of a single worker contain all workers.
+        if self.all.size() == 1 {
+            return;
+        }
+        self.named.visit(offer, |group| {
             if group.size() < self.all.size() {
                 group.reorder(node, old, new);
             }
@@ -200,6 +204,20 @@ impl AllGroups {
 }
 
 impl NamedGroups {
+    /// Does the same as [`Self::change`], but neither adds nor removes a group.
+    fn visit(&mut self, offer: &WorkerOffer, visit: impl Fn(&mut Group)) {
+        for kind in &offer.kinds {
+            if let Some(group) = self.kinds.get_mut(kind) {
+                visit(group);
+            }
+        }
+        for (name, value) in Need::offered_labels(offer) {
+            if let Some(group) = self.labels.get_mut(name).and_then(|values| values.get_mut(value)) {
+                visit(group);
+            }
+        }
+    }
+
     /// Changes each group of an offer. It may change a group twice.
     fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut Group)) {
         for kind in &offer.kinds {
