@@ -208,11 +208,13 @@ impl LiveTasks {
 
     /// Adds up to [`READ_MAX`] of the tasks that were taken over. Returns true if there were any.
     pub(super) fn read(&mut self, faults: &mut Faults, now: ClusterTime) -> bool {
+        if !self.has_unread() {
+            return false;
+        }
         let tasks: Vec<LiveTask> = self.unread.by_ref().take(READ_MAX).collect();
-        let has_read = !tasks.is_empty();
         tasks.iter().for_each(|task| faults.recall(task, now));
         tasks.into_iter().for_each(|task| self.insert(task, now));
-        has_read
+        true
     }
 
     /// Returns true if [`LiveTasks::read`] has something to do.

@@ -429,6 +429,9 @@ impl Master {
     }
 
     fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
+        if !self.has_noted() && !self.is_expiry_due(now) {
+            return;
+        }
         // Results come first, before commands in the same entry that end the grants of these attempts. If there may be
         // such commands, all results must be in this entry.
         let finish = |((task, fence), (_, outcome)): (_, &(NodeId, Outcome))| {
@@ -604,9 +607,12 @@ impl Master {
     }
 
     fn has_fresh(&self) -> bool {
-        self.has_news
-            || self.live_tasks.has_unread()
-            || self.openings.has_fresh()
+        self.has_news || self.live_tasks.has_unread() || self.has_noted()
+    }
+
+    /// Returns true if a decision must be proposed and there is room for it.
+    fn has_noted(&self) -> bool {
+        self.openings.has_fresh()
             || self.releases.has_fresh()
             || self.finishes.has_fresh()
             || self.stops.has_fresh()

@@ -79,6 +79,9 @@ type Queue<'a> = (Wish<'a>, usize, ReadyTasks<'a>);
 
 /// Places at most `limit` ready tasks.
 pub(super) fn place<'a>(ground: Ground<'a>, turns: &mut Turns, limit: usize) -> Plan<'a> {
+    if !ground.live_tasks.has_queues() {
+        return Plan::default();
+    }
     let mut candidates = Candidates::new(ground);
     if !candidates.has_room() {
         return Plan::default();
@@ -218,11 +221,11 @@ fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<
 
 /// Places at most `limit` tasks that have collected their earmarked resources.
 pub(super) fn place_earmarked(ground: Ground<'_>, limit: usize) -> Vec<Placement> {
-    // A task may have collected them at two workers.
-    let collected: BTreeMap<_, _> = ground.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
-    if collected.is_empty() {
+    if ground.workers.collected().next().is_none() {
         return Vec::new();
     }
+    // A task may have collected them at two workers.
+    let collected: BTreeMap<_, _> = ground.workers.collected().map(|(node, task)| (task.id, (node, task))).collect();
     let mut candidates = Candidates::new(ground);
     isolate(ground, &mut candidates, 0);
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, need })| {

@@ -77,6 +77,11 @@ impl LiveTasks {
         self.pauses().is_paused(&demand.need.kind)
     }
 
+    /// Returns true if any task is in a queue, even if its grant is in flight.
+    pub(in crate::master) fn has_queues(&self) -> bool {
+        !self.ready.is_empty() || !self.fresh.is_empty()
+    }
+
     /// Returns true if any task is ready and was not placed.
     pub(in crate::master) fn has_any_ready(&self) -> bool {
         !self.ready.is_empty() || self.fresh.len() > self.taken.len()
@@ -84,6 +89,9 @@ impl LiveTasks {
 
     /// Returns true if tasks with this need are ready and were not placed. Their remaining retries do not matter.
     pub(in crate::master) fn has_ready(&self, need: &Need) -> bool {
+        if !self.has_queues() {
+            return false;
+        }
         [false, true].into_iter().any(|is_last_try| {
             let need = Need { is_last_try, ..need.clone() };
             let fresh = self.fresh.queue(&need).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
