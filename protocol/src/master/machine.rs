@@ -224,14 +224,19 @@ impl Master {
     pub(super) fn on_submitting(&mut self, now: Nanos, mut incoming: Vec<IncomingTask>, effects: &mut Effects) {
         let mut commands = Vec::new();
         // A repeated request is in the entry twice and counts once.
-        let mut seen = BTreeSet::new();
-        incoming.retain(|task| !self.tickets.contains_key(&task.ticket) && seen.insert(task.ticket));
+        if !incoming.is_sorted_by(|task, next| task.ticket < next.ticket) {
+            let mut seen = BTreeSet::new();
+            incoming.retain(|task| seen.insert(task.ticket));
+        }
+        incoming.retain(|task| !self.tickets.contains_key(&task.ticket));
         incoming.sort_by_key(|task| Reverse(task.priority));
         incoming.truncate(UNDER_WAY_MAX.saturating_sub(self.tickets.len()));
         if now >= self.hold_until {
             let time = self.clock.time(now);
             self.workers.refresh(time);
-            for (index, node, session) in placement::place_incoming(self.ground(time), &incoming) {
+            let placements = placement::place_incoming(self.ground(time), &incoming);
+            commands.reserve(placements.len());
+            for (index, node, session) in placements {
                 let (ticket, need) = (incoming[index].ticket, std::mem::take(&mut incoming[index].need));
                 self.faults.on_placed(&need, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);

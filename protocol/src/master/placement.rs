@@ -247,14 +247,17 @@ pub(super) fn place_incoming(ground: Ground<'_>, incoming: &[IncomingTask]) -> V
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
     isolate(ground, &mut candidates, 0);
     candidates.skips_shared = true;
-    let mut choices = BTreeMap::new();
-    for (index, IncomingTask { need, .. }) in incoming.iter().enumerate() {
+    let (mut choices, mut indexes) = (BTreeMap::new(), 0..0);
+    for run in incoming.chunk_by(|task, next| task.need == next.need) {
+        let need = &run[0].need;
+        indexes = indexes.end..indexes.end + run.len();
         if ground.live_tasks.has_ready(need) || ground.live_tasks.pauses().is_paused(&need.kind) {
             continue;
         }
         let alike = (&need.kind, &need.labels, need.is_last_try, ground.faults.blamed(need));
-        let choice = choices.entry(alike).or_insert_with(|| Choice::new(Wish::plain(need), &candidates));
-        if let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) {
+        let choice = choices.entry(alike).or_insert_with(|| Choice::new(Wish::plain(need), &candidates).map(Box::new));
+        for index in indexes.clone() {
+            let Some(node) = choice.as_mut().and_then(|choice| choice.pick(&mut candidates)) else { break };
             placements.push((index, node, candidates.take(node, need)));
         }
     }
