@@ -83,15 +83,18 @@ impl<'a> Choice<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
+        let mut admitted = None;
         loop {
             self.read_index(candidates);
             let &Reverse(known) = self.read.peek()?;
-            let present = candidates.admit(&self.task, known.standing.node);
-            if present == Ok(known) {
+            if admitted != Some(known) {
+                admitted = candidates.admit(&self.task, known.standing.node).ok();
+            }
+            if admitted == Some(known) {
                 return Some(known.standing.node);
             }
             self.read.pop();
-            if let Ok(present) = present {
+            if let Some(present) = admitted {
                 self.read.push(Reverse(present));
             }
         }
