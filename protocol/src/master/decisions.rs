@@ -7,6 +7,7 @@
 //!   of them, the decisions that are handed out and not answered have at most [`HANDED_OUT_MAX`] bytes, or are a single
 //!   one.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replica::WAITING_MAX;
@@ -32,13 +33,15 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     /// Does the same for a decision that takes this many bytes in the log.
     pub(super) fn insert_sized(&mut self, key: K, value: V, bytes: usize) -> bool {
         let has_room = self.under_way.len() < UNDER_WAY_MAX && (self.bytes == 0 || self.bytes + bytes <= BYTES_MAX);
-        let is_new = has_room && !self.under_way.contains_key(&key);
-        if is_new {
-            self.bytes += bytes;
-            self.under_way.insert(key, (value, bytes));
-            self.fresh.insert(key);
+        match self.under_way.entry(key) {
+            Entry::Vacant(entry) if has_room => {
+                entry.insert((value, bytes));
+                self.bytes += bytes;
+                self.fresh.insert(key);
+                true
+            }
+            _ => false,
         }
-        is_new
     }
 
     /// Removes a decision, because the log has answered or the decision is no longer needed.
@@ -71,7 +74,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     fn take_fresh_within(&mut self, limit: usize) -> impl Iterator<Item = (K, &V)> {
         let mut taken = Vec::new();
         while let Some((key, bytes)) = self.next_fresh(limit) {
-            self.fresh.remove(&key);
+            self.fresh.pop_first();
             self.handed_out += bytes;
             taken.push(key);
         }
