@@ -155,9 +155,9 @@ impl Client {
     fn begin(&mut self, now: Nanos, purpose: Purpose, timeout: Duration) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
-        let call = Call::new(purpose, now, timeout);
+        let call = Box::new(Call::new(purpose, now, timeout));
         self.wakes.insert((call.wake(), number));
-        self.asked.insert(number, Box::new(call));
+        self.asked.insert(number, call);
         number
     }
 
@@ -219,6 +219,9 @@ impl Client {
     /// avoid is asked only if the only other one is silent. The silent node is asked only if there is no other one.
     fn target(&self, avoid: Option<NodeId>, silent: Option<NodeId>) -> Option<NodeId> {
         let own = Some(self.config.node).filter(|_| self.config.local_replica);
+        if own.is_some() && own != avoid && own != silent {
+            return own;
+        }
         let leader = self.leader.filter(|leader| self.links.contains(leader));
         let after = (Bound::Excluded(self.turn), Bound::Unbounded);
         let in_turn = self.links.range(after).chain(self.links.iter()).copied();
@@ -364,9 +367,13 @@ impl Client {
 
     fn refuse_queue(&mut self, answer: &Answer, effects: &mut Effects) {
         for number in std::mem::take(&mut self.queue) {
-            if let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number) {
-                effects.publish.push(Event::Completed { call, result: Ok(answer.clone()) });
-            }
+            self.end_write(number, Ok(answer.clone()), effects);
+        }
+    }
+
+    fn end_write(&mut self, number: u64, result: Result<Answer, CallError>, effects: &mut Effects) {
+        if let Some(Purpose::Write { call, .. }) = self.take(number).map(|call| call.purpose) {
+            effects.publish.push(Event::Completed { call, result });
         }
     }
 
@@ -409,10 +416,8 @@ impl Client {
         if self.put_off.len() < PUT_OFF_MAX {
             self.give_up_place(number);
             self.put_off.insert(number);
-        } else if (operation.submission().is_some() || matches!(operation, Operation::Replay(_)))
-            && let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number)
-        {
-            effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
+        } else if operation.submission().is_some() || matches!(operation, Operation::Replay(_)) {
+            self.end_write(number, Err(CallError::Busy), effects);
         }
     }
 
@@ -422,13 +427,10 @@ impl Client {
         let Some(call) = self.asked.get(&number) else { return };
         let doubts = call.doubts();
         match call.purpose {
-            Purpose::Write { place: Some((session, _)), call: id, .. } => {
+            Purpose::Write { place: Some((session, _)), .. } => {
                 self.lose(session);
                 if doubts > 1 {
-                    self.take(number);
-                    let result = Err(CallError::SessionExpired { maybe_applied: true });
-                    effects.publish.push(Event::Completed { call: id, result });
-                    return;
+                    return self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
                 }
                 self.give_up_place(number);
                 self.queue(number);
@@ -504,9 +506,7 @@ impl Client {
                 return;
             }
             if is_too_late {
-                if let Some(Call { purpose: Purpose::Write { call, .. }, .. }) = self.take(number) {
-                    effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
-                }
+                self.end_write(number, Err(CallError::Busy), effects);
                 continue;
             }
             let Some(seq) = open.take() else { return };
@@ -568,6 +568,9 @@ impl Client {
 
     /// Renews the sessions of the application, and reports those that have ended without a renewal.
     fn tend_kept(&mut self, now: Nanos, effects: &mut Effects) {
+        if now < self.keepalive.next_wake() {
+            return;
+        }
         for session in self.keepalive.take_ended(now) {
             effects.publish.push(Event::Ended { session, why: Loss::Silence });
         }
@@ -653,7 +656,7 @@ impl Client {
     }
 
     /// Removes a call from all collections.
-    fn take(&mut self, number: u64) -> Option<Call> {
+    fn take(&mut self, number: u64) -> Option<Box<Call>> {
         let call = self.asked.remove(&number)?;
         self.wakes.remove(&(call.wake(), number));
         self.queue.remove(&number);
@@ -672,7 +675,7 @@ impl Client {
             }
             Purpose::Register | Purpose::Renew(_) => {}
         }
-        Some(*call)
+        Some(call)
     }
 
     fn origin(&self, number: u64, turn: u32) -> Origin {
