@@ -6,7 +6,7 @@
 //!   once.
 //! * If a caller stops waiting while its session is being opened, the session is ended again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl ClientHandle {
     /// Starts the actor under this supervisor.
     pub(crate) async fn spawn(driver: MachineDriver<Machine>, supervisor: ActorCell) -> Self {
         let calls = Arc::new(Calls { places: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
-        let client = Client { driver, waiting: HashMap::new(), sessions: Sessions::default(), calls: calls.clone() };
+        let client = Client { driver, waiting: BTreeMap::new(), sessions: Sessions::default(), calls: calls.clone() };
         Self { mailbox: Mailbox::spawn(client, supervisor).await, calls }
     }
 
@@ -69,9 +69,8 @@ impl ClientHandle {
     /// # Errors
     ///
     /// [`CallError`] if there is no answer. An [`Answer::Refused`] is an answer.
-    pub async fn call(&self, work: Work, timeout: Duration) -> Result<Answer, CallError> {
-        let (reply, result) = oneshot::channel();
-        self.ask(work, timeout, Reply::Answer(reply), result).await
+    pub fn call(&self, work: Work, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
+        self.ask(work, timeout, Reply::Answer)
     }
 
     /// Opens a session and keeps it alive. If the cluster refuses the session, its answer is returned instead.
@@ -86,8 +85,7 @@ impl ClientHandle {
         opening: OpenSession,
         timeout: Duration,
     ) -> Result<Result<KeptSession, Answer>, CallError> {
-        let (reply, result) = oneshot::channel();
-        self.ask(Work::Keep(opening), timeout, Reply::Session(reply), result).await
+        self.ask(Work::Keep(opening), timeout, Reply::Session).await
     }
 
     /// Ends a session in the background. For the application it has ended at once.
@@ -110,12 +108,12 @@ impl ClientHandle {
         &self,
         work: Work,
         timeout: Duration,
-        reply: Reply,
-        result: oneshot::Receiver<Result<T, CallError>>,
+        reply: fn(oneshot::Sender<Result<T, CallError>>) -> Reply,
     ) -> Result<T, CallError> {
         let _place = self.calls.places.try_acquire().map_err(|_| CallError::Busy)?;
         let call = self.calls.next_number();
-        if !self.mailbox.send(Message::Call { call, work, timeout, reply }) {
+        let (sender, result) = oneshot::channel();
+        if !self.mailbox.send(Message::Call { call, work, timeout, reply: reply(sender) }) {
             return Err(CallError::Deadline { maybe_applied: false, waited: Duration::ZERO, leader: None, last: None });
         }
         let mut forget = Forget { mailbox: &self.mailbox, call: Some(call) };
@@ -173,7 +171,7 @@ pub(crate) enum Reply {
 /// The actor.
 struct Client {
     driver: MachineDriver<Machine>,
-    waiting: HashMap<u64, Reply>,
+    waiting: BTreeMap<u64, Reply>,
     sessions: Sessions,
     calls: Arc<Calls>,
 }
