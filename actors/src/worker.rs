@@ -57,7 +57,7 @@ pub struct Done {
 impl Done {
     /// Reports how the attempt ended.
     pub fn finish(mut self, outcome: Outcome) {
-        self.report(outcome);
+        self.report(|| outcome);
     }
 
     /// Returns a function that tells the worker whether the attempt lends its slot.
@@ -69,16 +69,16 @@ impl Done {
         }
     }
 
-    fn report(&mut self, outcome: Outcome) {
+    fn report(&mut self, outcome: impl FnOnce() -> Outcome) {
         if let Some(outbound) = self.outbound.take() {
-            outbound.deliver(Local::Worker(Input::Finished { fence: self.fence, outcome }));
+            outbound.deliver(Local::Worker(Input::Finished { fence: self.fence, outcome: outcome() }));
         }
     }
 }
 
 impl Drop for Done {
     fn drop(&mut self) {
-        self.report(Outcome::Failed {
+        self.report(|| Outcome::Failed {
             message: "the handler ended without a result".into(),
             retry: true,
             output: bytes::Bytes::new(),
