@@ -145,6 +145,7 @@ impl Recipient for Worker {
             self.executor.note_lease(WorkerLease { clock, end, is_leaving });
         }
         let now = Duty { session: self.driver.machine.session(), running: self.driver.machine.running() };
-        self.duty.send_if_modified(|known| std::mem::replace(known, now) != now);
+        // A later receiver reads the value before it waits.
+        self.duty.send_if_modified(|known| std::mem::replace(known, now) != now && self.duty.receiver_count() > 0);
     }
 }

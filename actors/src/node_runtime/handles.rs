@@ -19,7 +19,7 @@ use crate::{election, links};
 #[derive(Clone)]
 pub struct Traces {
     pub(super) outbound: Outbound,
-    pub(super) duty: watch::Receiver<Duty>,
+    pub(super) duty: watch::Sender<Duty>,
 }
 
 impl Traces {

@@ -137,7 +137,7 @@ impl NodeRuntime {
     /// Returns a view of the peers and of the worker session, for the nodes that watch this process.
     #[must_use]
     pub fn traces(&self) -> Traces {
-        Traces { outbound: self.parts.outbound.clone(), duty: self.parts.duty.subscribe() }
+        Traces { outbound: self.parts.outbound.clone(), duty: self.parts.duty.clone() }
     }
 
     /// Waits for the reason why this node must stop.
