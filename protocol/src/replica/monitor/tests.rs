@@ -205,8 +205,8 @@ fn the_memory_is_bounded() {
     }
     let Monitor { masters, grants, taken_back, ended_tasks, ended_sessions, history, .. } = &bench.monitor;
     assert_eq!((masters.len(), grants.len(), history.len()), (MASTERS_MAX, 0, LINES_MAX));
-    assert_eq!([taken_back.order.len(), taken_back.known.len()], [RECENT_MAX; 2]);
-    assert_eq!([ended_tasks.known.len(), ended_sessions.known.len()], [RECENT_MAX; 2]);
+    assert_eq!([taken_back.order.len(), taken_back.sorted.len()], [RECENT_MAX; 2]);
+    assert_eq!([ended_tasks.sorted.len(), ended_sessions.sorted.len()], [RECENT_MAX; 2]);
 
     let mut with_history = Vec::new();
     for _ in 0..HISTORIES_MAX * 2 {
