@@ -170,6 +170,8 @@ impl Replica {
         changes: &mut Vec<ClusterChange>,
         effects: &mut Effects,
     ) {
+        // Most commands make at most two changes, and a few more are about deadlines. Growth would copy them all.
+        changes.reserve(2 * (commands.len() + 1));
         self.answer_commands(entry, commands, effects, |replica, command| {
             let Self { state, event_history, now, .. } = replica;
             let (known, before) = (changes.len(), (state.revision(), state.version()));
