@@ -10,7 +10,7 @@ use std::thread;
 
 use protocol::effects::{Authority, Event, Local, Part, Role};
 use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
-use protocol::state::WorkerList;
+use protocol::state::{State, WorkerList};
 use protocol::{ClusterId, Epoch, NodeId};
 use security::audit;
 use tokio::sync::{oneshot, watch};
@@ -33,9 +33,14 @@ pub(crate) enum Message {
     Status(oneshot::Sender<Status>),
     /// Reads the numbers for the metrics in one step. `None` if this node does not hold the log.
     Stats(oneshot::Sender<Option<Stats>>),
+    /// Runs an inspection in one step. Drops it if this node does not hold the log.
+    Inspect(Inspection),
     /// Sends the news of the tree to this feed from now on.
     FollowTree(TreeFeed),
 }
+
+/// A function that reads the applied state. It runs on the control thread, so it must be short and must not panic.
+pub type Inspection = Box<dyn FnOnce(&State) + Send>;
 
 /// The values and handles through which the actor shows what happened.
 #[derive(Clone)]
@@ -95,6 +100,11 @@ impl Recipient for Election {
             // The caller may have stopped waiting.
             Message::Status(reply) => drop(reply.send(self.driver.machine.status(self.driver.outbound.clock().now()))),
             Message::Stats(reply) => drop(reply.send(self.driver.machine.stats())),
+            Message::Inspect(inspection) => {
+                if let Some(state) = self.driver.machine.readable_state() {
+                    inspection(state);
+                }
+            }
             Message::FollowTree(feed) => {
                 self.driver.machine.follow_tree(false);
                 self.tree_feed = Some(feed);

@@ -36,7 +36,7 @@ pub use actor_thread::Frozen;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;
-pub use election::KnownMaster;
+pub use election::{Inspection, KnownMaster};
 pub use fatal::{Fatal, panic_message};
 pub use join_names::JoinAddresses;
 #[doc(hidden)]

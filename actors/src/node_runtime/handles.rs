@@ -58,6 +58,11 @@ impl Probe {
         stats.await.ok().flatten()
     }
 
+    /// Shows an inspection the state that stale reads see. Drops it if the node does not hold the log or has stopped.
+    pub fn inspect(&self, inspection: election::Inspection) {
+        self.election.send(election::Message::Inspect(inspection));
+    }
+
     /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.
     #[must_use]
     pub fn follow_tree(&self) -> crate::TreeFeed {

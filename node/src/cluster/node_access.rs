@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use actors::Inspection;
 use actors::links::cluster::Output;
 use api::diagnostic::Diagnostic;
 use api::types::{Secret, short};
@@ -32,6 +33,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// Returns the numbers of the cluster for the metrics, or `None` if this node does not hold the log or its control
     /// plane does not answer.
     fn stats(&self) -> BoxFuture<'_, Option<Stats>>;
+    /// Shows an inspection the state that this node has applied. Drops it if this node does not hold the log.
+    fn inspect(&self, inspection: Inspection);
     /// Returns the members that this node sees, itself included.
     ///
     /// This node is first, and the others follow by id.

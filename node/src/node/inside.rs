@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::links::cluster::Output;
-use actors::{KnownMaster, Probe};
+use actors::{Inspection, KnownMaster, Probe};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Secret;
 use futures_util::FutureExt as _;
@@ -82,6 +82,10 @@ impl NodeAccess for Inside {
 
     fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
         async { tokio::time::timeout(TIMEOUT, self.probe.stats()).await.ok().flatten() }.boxed()
+    }
+
+    fn inspect(&self, inspection: Inspection) {
+        self.probe.inspect(inspection);
     }
 
     fn members(&self) -> Vec<Member> {

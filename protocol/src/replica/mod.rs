@@ -526,6 +526,12 @@ impl Replica {
         &self.state
     }
 
+    /// Returns the state from which this node answers stale reads. `None` if it has no place in the log.
+    #[must_use]
+    pub fn readable_state(&self) -> Option<&State> {
+        (!self.is_outside()).then_some(&self.state)
+    }
+
     /// Returns the state of founding with the accepted genesis, for checks in tests.
     #[must_use]
     pub fn founding(&self) -> &Founding {

@@ -7,6 +7,7 @@
 //!
 //! * A handler has no client of the cluster without limits, except for parts of the node's own status, and for the progress
 //!   of tasks that the request may read. It passes such parts through [`visible`] or [`covers`].
+//! * [`HttpState::inspect`] has no limits either. It serves only keys and tasks that also pass the limited client, and dates.
 //! * A request and its answer end with their token: see `revocation`.
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ pub(crate) mod explain;
 pub(crate) mod handshakes;
 pub(crate) mod input;
 pub(crate) mod listening;
+mod own_state;
 pub(crate) mod panics;
 pub(crate) mod problem;
 pub(crate) mod routes;

@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ::actors::KeptSession;
+use ::actors::{Inspection, KeptSession};
 use api::client::{Cluster, Request};
 use api::{client, types};
 use axum::http::Method;
@@ -68,6 +68,8 @@ use crate::tasks::http_workers::HttpWorkers;
 struct Toy {
     state: Mutex<(State, SessionId, u64)>,
     has_quorum: AtomicBool,
+    /// False if the node drops inspections.
+    holds_log: AtomicBool,
     /// True if every query takes half a second.
     is_slow: AtomicBool,
     /// The number of pages of tasks or jobs that clients have read.
@@ -89,6 +91,7 @@ impl Toy {
         Arc::new(Self {
             state: Mutex::new((state, session, 0)),
             has_quorum: AtomicBool::new(true),
+            holds_log: AtomicBool::new(true),
             is_slow: AtomicBool::new(false),
             pages: AtomicUsize::new(0),
             chunks: AtomicUsize::new(usize::MAX),
@@ -350,6 +353,12 @@ impl NodeAccess for ToyNode {
     fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
         let state = self.toy.state.lock().unwrap().0.stats();
         std::future::ready(Some(Stats { state, tasks: TaskTimes::default() })).boxed()
+    }
+
+    fn inspect(&self, inspection: Inspection) {
+        if self.toy.holds_log.load(Ordering::SeqCst) {
+            inspection(&self.toy.state.lock().unwrap().0);
+        }
     }
 
     fn members(&self) -> Vec<Member> {

@@ -9,16 +9,19 @@ fn asks(line: &str, headers: &str) -> String {
 
 #[tokio::test]
 async fn a_new_key_is_created_and_an_old_one_is_not() {
-    let fixture = fixture();
-    let put = || Request::new(Method::PUT, "/v1/kv/a").bytes("v");
-    let mut statuses = Vec::new();
-    for request in [put(), put(), Request::new(Method::DELETE, "/v1/kv/a"), put().header("if-none-match", "*")] {
-        statuses.push(fixture.once(request).await.unwrap().status.as_u16());
+    for holds_log in [true, false] {
+        let fixture = fixture();
+        fixture.toy.holds_log.store(holds_log, Ordering::SeqCst);
+        let put = || Request::new(Method::PUT, "/v1/kv/a").bytes("v");
+        let mut statuses = Vec::new();
+        for request in [put(), put(), Request::new(Method::DELETE, "/v1/kv/a"), put().header("if-none-match", "*")] {
+            statuses.push(fixture.once(request).await.unwrap().status.as_u16());
+        }
+        assert_eq!(statuses, [201, 200, 200, 201]);
+        assert_eq!(fixture.once(Request::new(Method::PUT, "/v1/kv/job-?seq").bytes("v")).await.unwrap().status, 201);
+        let longer = fixture.once(Request::new(Method::PUT, "/v1/kv/job").bytes("v")).await.unwrap();
+        assert_eq!(longer.status, 201, "another key begins with it");
     }
-    assert_eq!(statuses, [201, 200, 200, 201]);
-    assert_eq!(fixture.once(Request::new(Method::PUT, "/v1/kv/job-?seq").bytes("v")).await.unwrap().status, 201);
-    let longer = fixture.once(Request::new(Method::PUT, "/v1/kv/job").bytes("v")).await.unwrap();
-    assert_eq!(longer.status, 201, "another key begins with it");
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use protocol::Revision;
-use protocol::state::{Expect, Value};
+use protocol::state::{self, Expect, Query, Value};
 use sdk::error::Error;
 use sdk::keys::kv::Writing;
 
@@ -139,9 +139,7 @@ impl HttpState {
     /// node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
     /// without a precondition, and counts as an existing key.
     async fn put_any(&self, key: &str, put: impl Fn(Expect) -> Writing) -> Result<(Revision, bool), Diagnostic> {
-        let seen = self.node.client().timeout(LOOK).kv().list(key).limit(1).keys_only().stale().await;
-        if let Ok(seen) = seen {
-            let mut is_new = seen.entries.first().is_none_or(|(first, _)| first != key);
+        if let Some(mut is_new) = self.seems_absent(key).await {
             for _ in 0..TRIES {
                 match put(if is_new { Expect::Absent } else { Expect::Present }).await {
                     Err(Error::Conflict { .. }) => is_new = !is_new,
@@ -150,6 +148,17 @@ impl HttpState {
             }
         }
         Ok((self.answer(put(Expect::Any)).await?, false))
+    }
+
+    /// Returns true if a stale read does not find the key. `None` if it gets no answer.
+    async fn seems_absent(&self, key: &str) -> Option<bool> {
+        let query = Query::Get(key.to_owned());
+        let near = self.inspect(move |own| matches!(own.query(&query), state::Answer::Value { found: None, .. }));
+        if let Some(is_absent) = near.await {
+            return Some(is_absent);
+        }
+        let listing = self.node.client().timeout(LOOK).kv().list(key).limit(1).keys_only().stale().into_future();
+        Some(listing.await.ok()?.entries.first().is_none_or(|(first, _)| first != key))
     }
 }
 
