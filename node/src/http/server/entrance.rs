@@ -71,6 +71,6 @@ async fn readable(request: Request, next: impl Next) -> Response {
 /// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
 async fn fresh(request: Request, next: impl Next) -> Response {
     let mut response = next.run(request).await;
-    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
     response
 }

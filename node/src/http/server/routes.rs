@@ -12,14 +12,14 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use api::client::Raw;
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, PathParameters, Route};
-use axum::body::Bytes;
+use axum::Router;
+use axum::body::{Body, Bytes};
 use axum::extract::{Path, RawPathParams, Request, State};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, IntoResponseParts, Response};
 use axum::routing::{MethodFilter, on, post};
-use axum::{Json, Router};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use protocol::sorting::CollectTree as _;
@@ -115,7 +115,7 @@ pub(crate) trait Answers<A> {
 
 impl<A: Serialize> Answers<A> for A {
     fn into_http(self) -> Response {
-        Json(self).into_response()
+        json(&self)
     }
 }
 
@@ -139,7 +139,7 @@ pub(crate) struct Reply<A> {
 
 impl<A: Serialize> Reply<A> {
     pub(crate) fn new(answer: A) -> Self {
-        Self::other(Json(answer).into_response())
+        Self::other(json(&answer))
     }
 
     /// Returns another answer that the endpoint has with certain parameters, for example a stream.
@@ -156,6 +156,31 @@ impl<A: Serialize> Reply<A> {
         Self::other((headers, self.response).into_response())
     }
 }
+
+/// Returns an answer with a JSON document.
+pub(crate) fn json(document: &impl Serialize) -> Response {
+    let mut text = Vec::with_capacity(JSON_CAPACITY);
+    match serde_json::to_writer(&mut text, document) {
+        Ok(()) => typed(const { HeaderValue::from_static("application/json") }, Bytes::from(text)),
+        Err(error) => unwritable(&error),
+    }
+}
+
+/// Returns an answer with this content type.
+pub(crate) fn typed(content_type: HeaderValue, body: Bytes) -> Response {
+    let mut response = Response::new(Body::from(body));
+    *response.headers_mut() = HeaderMap::with_capacity(HEADERS_CAPACITY);
+    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    response
+}
+
+fn unwritable(error: &serde_json::Error) -> Response {
+    Diagnostic::new(Code::Internal, format!("cannot write the answer: {error}")).maybe_applied(true).into_response()
+}
+
+/// The bytes and headers that an answer about one task or key needs, so that its buffers seldom grow.
+const JSON_CAPACITY: usize = 1024;
+const HEADERS_CAPACITY: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -17,7 +17,6 @@ use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Name, Upload};
 use api::keys::kv::{self, KeyQuery, KeysQuery, PutQuery};
 use api::types::{Key, Keys, Schema, WrittenKey, encoded};
-use axum::Json;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
@@ -29,7 +28,7 @@ use sdk::keys::kv::Writing;
 use self::watch::Watch;
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, Reply, Routes, json, typed};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kv::LIST, list);
@@ -66,7 +65,7 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
     let value = state.answer(state.client(&headers).kv().get(&key)).await?.ok_or_else(|| missing(&key))?;
     if query.history {
         let client = state.client(&headers);
-        return Ok(Json(state.answer(Box::pin(history::read(&client, &key, &value))).await?).into_response());
+        return Ok(json(&state.answer(Box::pin(history::read(&client, &key, &value))).await?));
     }
     let wants_json =
         headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
@@ -77,17 +76,19 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
     let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if wants_json {
-        Json(Key { schema: Some(Schema), ..document(&key, &value, true) }).into_response()
+        json(&Key { schema: Some(Schema), ..document(&key, &value, true) })
     } else {
+        let mut raw = typed(const { HeaderValue::from_static("application/octet-stream") }, value.value);
         // A stored HTML page must not run in a user's browser.
-        ([(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))], value.value).into_response()
+        raw.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, const { HeaderValue::from_static("nosniff") });
+        raw
     };
     let headers = response.headers_mut();
     headers.extend(revision_headers(modified));
     headers.insert(CREATED_REVISION, HeaderValue::from(created.0));
     // A cache may store the value, but must check the revision every time.
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers.insert(header::VARY, HeaderValue::from_static("accept"));
+    headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });
+    headers.insert(header::VARY, const { HeaderValue::from_static("accept") });
     Ok(response)
 }
 

@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use api::types::{Deletion, KeyChange, KeyChanges, Schema, WatchedRevision};
-use axum::Json;
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use axum::response::sse::Event;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
@@ -26,7 +24,7 @@ use tokio::time::Instant;
 
 use super::{document, number};
 use crate::http::HttpState;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::{Answer, json};
 use crate::http::server::streams::named;
 use crate::http::tasks::task;
 
@@ -79,7 +77,7 @@ async fn once(state: &HttpState, prefix: &str, from: Option<Revision>, wait: Dur
         Err(error) => return Err(error.into()),
     };
     let changes: Vec<_> = told.iter().map(change).collect();
-    Ok(Json(KeyChanges { schema: Schema, changes, next: next.0 }).into_response())
+    Ok(json(&KeyChanges { schema: Schema, changes, next: next.0 }))
 }
 
 /// Returns a change in the form of the answers.
