@@ -84,8 +84,10 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
         raw
     };
     let headers = response.headers_mut();
-    headers.extend(revision_headers(modified));
-    headers.insert(CREATED_REVISION, HeaderValue::from(created.0));
+    for (name, value) in revision_headers(modified) {
+        headers.insert(name, value);
+    }
+    headers.insert(CREATED_REVISION, digits(created));
     // A cache may store the value, but must check the revision every time.
     headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });
     headers.insert(header::VARY, const { HeaderValue::from_static("accept") });
@@ -197,8 +199,12 @@ fn written(key: &str, revision: Revision, is_new: bool) -> Reply<WrittenKey> {
 }
 
 fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {
-    let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header");
-    [(REVISION, HeaderValue::from(revision.0)), (header::ETAG, tag)]
+    let tag = ["\"", itoa::Buffer::new().format(revision.0), "\""].concat();
+    [(REVISION, digits(revision)), (header::ETAG, HeaderValue::try_from(tag).expect("digits are valid in a header"))]
+}
+
+fn digits(revision: Revision) -> HeaderValue {
+    HeaderValue::from_str(itoa::Buffer::new().format(revision.0)).expect("digits are valid in a header")
 }
 
 /// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
