@@ -30,7 +30,7 @@ use axum::http::Method;
 
 pub use self::input::{Body, Input, Upload};
 pub use self::path::{Fills, KINDS, Name, PathParameters, word_of};
-pub use self::query::{is_set, is_text, unescaped_path};
+pub use self::query::{is_set, is_text, unescaped_path, unescaped_text};
 use self::route::Audience;
 pub use self::route::Route;
 use crate::pages::Rows;

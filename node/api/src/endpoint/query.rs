@@ -1,5 +1,6 @@
 //! Query strings. A query is a struct whose fields are its parameters.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -182,18 +183,18 @@ pub(crate) fn add(request: Request, name: &str, value: &impl Parameter) -> Reque
 }
 
 /// A query string that is being read into a struct.
-pub(crate) struct Reader {
-    given: Vec<(String, String)>,
+pub(crate) struct Reader<'a> {
+    given: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     invalid: Vec<(&'static str, Diagnostic)>,
 }
 
-impl Reader {
+impl<'a> Reader<'a> {
     /// Splits a query string. An unknown name is an error, because it is probably misspelt.
-    pub(crate) fn new(query: &str, known: &[&str]) -> Result<Self, Diagnostic> {
+    pub(crate) fn new(query: &'a str, known: &[&str]) -> Result<Self, Diagnostic> {
         let pairs =
             query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let given: Vec<_> = pairs.map(|(name, value)| (unescape(name), unescape(value))).collect();
-        match given.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+        match given.iter().find(|(name, _)| !known.contains(&name.as_ref())) {
             Some((name, _)) => Err(usage(format!("unknown parameter `{}`", name.escape_debug()))
                 .hint(format!("known parameters: {}", known.join(", ")))),
             None => Ok(Self { given, invalid: Vec::new() }),
@@ -220,15 +221,28 @@ fn usage(why: String) -> Diagnostic {
     Diagnostic::new(Code::Usage, why)
 }
 
-/// Decodes percent signs and pluses. The node has refused invalid UTF-8 before.
-fn unescape(text: &str) -> String {
-    String::from_utf8_lossy(&unescaped_path(&text.replace('+', " "))).into_owned()
+/// Decodes percent signs and pluses.
+fn unescape(text: &str) -> Cow<'_, str> {
+    if text.contains('+') {
+        Cow::Owned(unescaped_text(&text.replace('+', " ")).into_owned())
+    } else {
+        unescaped_text(text)
+    }
 }
 
 /// Returns true if a path or query is valid UTF-8 after decoding.
 #[must_use]
 pub fn is_text(escaped: &str) -> bool {
-    std::str::from_utf8(&unescaped_path(&escaped.replace('+', " "))).is_ok()
+    !escaped.contains('%') || std::str::from_utf8(&unescaped_path(escaped)).is_ok()
+}
+
+/// Like [`unescaped_path`], but replaces invalid UTF-8.
+#[must_use]
+pub fn unescaped_text(text: &str) -> Cow<'_, str> {
+    if !text.contains('%') {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(String::from_utf8_lossy(&unescaped_path(text)).into_owned())
 }
 
 /// Decodes only percent signs, as in a path.
@@ -237,12 +251,18 @@ pub fn unescaped_path(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
-        let hex = after.get(..2).and_then(|hex| std::str::from_utf8(hex).ok());
-        let coded = hex.and_then(|hex| u8::from_str_radix(hex, 16).ok()).filter(|_| first == b'%');
-        bytes.push(coded.unwrap_or(first));
-        rest = if coded.is_some() { &after[2..] } else { after };
+        let (byte, after) = split_escape(rest).unwrap_or((first, after));
+        bytes.push(byte);
+        rest = after;
     }
     bytes
+}
+
+/// Returns the byte of a leading escape such as `%2F`, and the text after it.
+fn split_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let [b'%', high, low, rest @ ..] = text else { return None };
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    Some(((digit(*high)? * 16 + digit(*low)?) as u8, rest))
 }
 
 #[cfg(test)]
@@ -263,6 +283,12 @@ mod tests {
         assert_eq!(unescape("a%2Fb+c%20d"), "a/b c d");
         assert_eq!(unescape("100%"), "100%");
         assert_eq!(unescape("%zz%4"), "%zz%4");
+        assert_eq!(unescaped_text("a+b%+f%%41%ü"), "a+b%+f%A%ü");
+        for byte in 0..=u8::MAX {
+            let escaped = format!("%{byte:02x}-%{byte:02X}");
+            assert_eq!(unescaped_path(&escaped), [byte, b'-', byte]);
+            assert_eq!(is_text(&escaped), byte.is_ascii());
+        }
     }
 
     #[test]

@@ -49,8 +49,9 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: impl 
 
 /// Returns the address without the parameter `stale`, and true if the flag is set. `None` if it has no such parameter.
 fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
+    let query = uri.query().filter(|query| query.contains("stale"))?;
     let (flags, rest): (Vec<&str>, Vec<&str>) =
-        uri.query()?.split('&').partition(|pair| pair.split('=').next() == Some("stale"));
+        query.split('&').partition(|pair| pair.split('=').next() == Some("stale"));
     let is_set = is_set(flags.last()?.split_once('=').map_or("", |(_, value)| value));
     Some((format!("{}?{}", uri.path(), rest.join("&")).parse().ok()?, is_set))
 }
