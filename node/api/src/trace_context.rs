@@ -1,6 +1,6 @@
 //! A W3C trace context, and the names under which it travels to other programs.
 
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
 /// The HTTP header with the span of the caller (W3C Trace Context).
 pub const HEADER: &str = "traceparent";
@@ -28,9 +28,10 @@ impl Span {
     /// Returns the span that the headers of a request name.
     #[must_use]
     pub fn of_headers(headers: &HeaderMap) -> Option<Self> {
+        let parent = headers.get(const { HeaderName::from_static(HEADER) })?.to_str().ok()?.to_owned();
         let states: Vec<_> = headers.get_all(STATE_HEADER).iter().filter_map(|state| state.to_str().ok()).collect();
         let state = (!states.is_empty()).then(|| states.join(","));
-        Some(Self { parent: headers.get(HEADER)?.to_str().ok()?.to_owned(), state })
+        Some(Self { parent, state })
     }
 
     /// Returns the span that the environment of this process names.

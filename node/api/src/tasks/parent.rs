@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use protocol::Fence;
 use protocol::state::Parent;
 
@@ -29,7 +29,8 @@ pub(crate) fn of_environment() -> Option<HeaderValue> {
 /// Returns the parent that the headers of a request name.
 #[must_use]
 pub fn of_headers(headers: &HeaderMap) -> Option<Parent> {
-    let (task, fence) = headers.get(HEADER)?.to_str().ok()?.split_once(':')?;
+    let value = headers.get(const { HeaderName::from_static(HEADER) })?;
+    let (task, fence) = value.to_str().ok()?.split_once(':')?;
     Some(Parent { task: parse::task(task).ok()?, fence: Fence(fence.parse().ok()?) })
 }
 

@@ -16,7 +16,7 @@ use api::cluster::monitoring;
 use api::diagnostic::{Code, Diagnostic};
 use axum::extract::Request;
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, Uri, Version, header};
+use axum::http::{HeaderMap, HeaderName, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::http::server::entrance::Next;
@@ -37,21 +37,19 @@ pub(crate) async fn check(is_guarded: bool, request: Request, next: impl Next) -
 
 fn judge(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnostic> {
     // A full address in the request line takes precedence over the header.
-    let host = match uri.authority() {
-        Some(authority) => Some(authority.host().to_owned()),
-        None => text(headers, header::HOST.as_str())?
-            .and_then(|host| host.parse::<Authority>().ok())
-            .map(|host| host.host().to_owned()),
+    let authority = match uri.authority() {
+        Some(authority) => Some(authority.clone()),
+        None => text(headers, header::HOST)?.and_then(|host| host.parse::<Authority>().ok()),
     };
-    match host {
-        Some(host) if is_local(&host) => {}
+    match authority.as_ref().map(Authority::host) {
+        Some(host) if is_local(host) => {}
         Some(host) => return Err(refused(format!("the host `{host}` is not a loopback address"))),
         None => return Err(refused("the request has no valid header `Host`".to_owned())),
     }
-    let Some(origin) = text(headers, header::ORIGIN.as_str())? else {
-        let says = |name: &str, word: &str| headers.get(name).is_some_and(|value| value == word);
-        let is_link = says("sec-fetch-mode", "navigate") && says("sec-fetch-dest", "document");
-        if says("sec-fetch-site", "cross-site") && !is_link {
+    let Some(origin) = text(headers, header::ORIGIN)? else {
+        let says = |name: HeaderName, word: &str| headers.get(name).is_some_and(|value| value == word);
+        let is_link = || says(FETCH_MODE, "navigate") && says(FETCH_DEST, "document");
+        if says(FETCH_SITE, "cross-site") && !is_link() {
             return Err(refused("requests from other web sites are refused".to_owned()));
         }
         return Ok(());
@@ -67,8 +65,8 @@ fn judge(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnostic> {
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Diagnostic> {
-    let value = headers.get(name).map(|value| value.to_str());
+fn text(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, Diagnostic> {
+    let value = headers.get(&name).map(|value| value.to_str());
     value.transpose().map_err(|_| refused(format!("the header `{name}` is not ASCII text")))
 }
 
@@ -76,6 +74,10 @@ pub(crate) fn refused(why: String) -> Diagnostic {
     Diagnostic::new(Code::Foreign, why)
         .hint("use a loopback address such as 127.0.0.1, also in the header `Host` that a proxy sends; `tenure node --require-token` accepts every host")
 }
+
+pub(super) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
+const FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 
 #[cfg(test)]
 mod tests {

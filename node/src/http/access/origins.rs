@@ -73,8 +73,8 @@ pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iter
 /// Returns true if a browser says that a page of another origin wants to change something. A page that reaches the node
 /// through a proxy has the origin of the proxy, so its requests are `same-origin`.
 fn is_change_of_other_page(request: &Request) -> bool {
-    let site = request.headers().get("sec-fetch-site");
-    !request.method().is_safe() && site.is_some_and(|site| site == "same-site" || site == "cross-site")
+    !request.method().is_safe()
+        && request.headers().get(guard::FETCH_SITE).is_some_and(|site| site == "same-site" || site == "cross-site")
 }
 
 /// Returns true if this is the origin of a page that one of the nodes has served.

@@ -17,7 +17,7 @@ use api::types::BODY_MAX;
 use axum::body::Bytes;
 use axum::extract::DefaultBodyLimit;
 use axum::extract::{FromRequest as _, Request};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::completion::{Completion, first_effects};
@@ -62,7 +62,7 @@ pub(crate) fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_jso
 
 /// Returns the header `Idempotency-Key`, if there is one.
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Option<String> {
-    headers.get("idempotency-key").map(|value| header_text(value.as_bytes()))
+    headers.get(const { HeaderName::from_static("idempotency-key") }).map(|value| header_text(value.as_bytes()))
 }
 
 /// Decodes a header that may contain any text. Clients send characters outside ASCII as UTF-8, percent-encoded, or in
