@@ -15,9 +15,8 @@ use api::keys::tree;
 use api::parse;
 use api::types::BODY_MAX;
 use axum::body::Bytes;
-use axum::extract::DefaultBodyLimit;
-use axum::extract::{FromRequest as _, Request};
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName};
+use futures_util::StreamExt as _;
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::completion::{Completion, first_effects};
@@ -25,16 +24,20 @@ use self::shape::Shape;
 
 /// Returns the whole body. The error for a body that is too large differs from the one for an incomplete body, for
 /// example after a malformed chunk.
-pub(super) async fn whole(mut request: Request) -> Result<Bytes, Diagnostic> {
-    let limit = if request.uri().path() == tree::IMPORT.route.path { IMPORT_MAX } else { BODY_MAX };
-    DefaultBodyLimit::max(limit).apply(&mut request);
-    Bytes::from_request(request, &()).await.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            Diagnostic::new(Code::TooLarge, format!("the body is larger than {limit} bytes"))
-                .hint("send smaller batches; store large payloads elsewhere and pass a reference")
+pub(super) async fn whole(path: &str, body: axum::body::Body) -> Result<Bytes, Diagnostic> {
+    let limit = if path == tree::IMPORT.route.path { IMPORT_MAX } else { BODY_MAX };
+    let mut stream = body.into_data_stream();
+    let (mut parts, mut length) = (Vec::<Bytes>::new(), 0);
+    while let Some(part) = stream.next().await {
+        let part = part.map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read the body: {error}")))?;
+        length += part.len();
+        if length > limit {
+            return Err(Diagnostic::new(Code::TooLarge, format!("the body is larger than {limit} bytes"))
+                .hint("send smaller batches; store large payloads elsewhere and pass a reference"));
         }
-        _ => Diagnostic::new(Code::Usage, format!("cannot read the body: {}", rejection.body_text())),
-    })
+        parts.push(part);
+    }
+    Ok(if parts.len() == 1 { parts.swap_remove(0) } else { Bytes::from(parts.concat::<u8>()) })
 }
 
 /// Returns the body as it came, unless one of its lists or maps has more entries than `shape` allows.

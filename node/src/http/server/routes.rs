@@ -81,7 +81,7 @@ impl Routes {
             let handler = handler.clone();
             let serve = move |State(state): State<HttpState>, path: RawPathParams, mut request: Request| async move {
                 let (headers, uri) = (std::mem::take(request.headers_mut()), request.uri().clone());
-                let body = if has_body { body::whole(request).await } else { Ok(Bytes::new()) };
+                let body = if has_body { body::whole(uri.path(), request.into_body()).await } else { Ok(Bytes::new()) };
                 let answer = handler(Call { state, headers, kind, path, uri, body })?;
                 answer.await
             };

@@ -78,6 +78,13 @@ async fn requests_that_break_the_rules_are_bad_requests() {
 }
 
 #[tokio::test]
+async fn the_chunks_of_a_body_are_joined() {
+    let fixture = fixture();
+    fixture.raw(asks("PUT /v1/kv/a", "transfer-encoding: chunked\r\n") + "2\r\nab\r\n1\r\nc\r\n0\r\n\r\n").await;
+    assert_eq!(&fixture.once(Request::get("/v1/kv/a")).await.unwrap().body[..], b"abc");
+}
+
+#[tokio::test]
 async fn what_a_foreign_page_embeds_is_refused() {
     let fixture = fixture();
     let answer = fixture.raw(asks("GET /v1/status", "sec-fetch-site: cross-site\r\nsec-fetch-mode: no-cors\r\n")).await;
