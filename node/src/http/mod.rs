@@ -196,7 +196,7 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> App {
     }
     let router = routes.finish().fallback(no_route).method_not_allowed_fallback(no_method).with_state(state.clone());
     let entrance = Arc::new(Entrance { router, state, admission, is_guarded });
-    App::new(move |request| entrance.clone().pass(request))
+    App::new(move |request| entrance.clone().pass(Box::new(request)))
 }
 
 async fn no_route(uri: axum::http::Uri) -> Response {

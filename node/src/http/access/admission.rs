@@ -55,7 +55,12 @@ enum Permission {
 }
 
 /// Passes a request on, or refuses it. The steps for tokens are boxed, so that requests without one stay small.
-pub(crate) async fn admit(state: &HttpState, admission: &Admission, request: Request, next: impl Next) -> Response {
+pub(crate) async fn admit(
+    state: &HttpState,
+    admission: &Admission,
+    request: Box<Request>,
+    next: impl Next,
+) -> Response {
     let permission = match admission {
         Admission::Open => Permission::All,
         Admission::Tokens(_) if is_public(&request) => {

@@ -22,7 +22,7 @@ use axum::response::{IntoResponse, Response};
 use crate::http::server::entrance::Next;
 
 /// Passes a request on, or refuses it.
-pub(crate) async fn check(is_guarded: bool, request: Request, next: impl Next) -> Response {
+pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl Next) -> Response {
     // RFC 9112, section 3.2.
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {

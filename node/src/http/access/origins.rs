@@ -26,7 +26,7 @@ use crate::http::HttpState;
 use crate::http::server::entrance::Next;
 
 /// Answers the question of a browser if a page may send a request, and marks answers for the pages of other nodes.
-pub(crate) async fn share(state: &HttpState, is_guarded: bool, request: Request, next: impl Next) -> Response {
+pub(crate) async fn share(state: &HttpState, is_guarded: bool, request: Box<Request>, next: impl Next) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
     let is_node = |origin: &HeaderValue| {
         let nodes: Vec<SocketAddr> = addresses(&*state.node, request.headers()).collect();

@@ -1,7 +1,7 @@
 //! The steps that every request passes before and after its handler, in their order.
 //!
 //! They are functions around the router. As its layers, each would be cloned and boxed for each request, which costs more
-//! than most handlers.
+//! than most handlers. The request is boxed, because the future of each step holds it.
 
 use std::sync::Arc;
 
@@ -28,9 +28,9 @@ pub(crate) struct Entrance {
 
 impl Entrance {
     /// Answers a request. It passes the steps from the last line to the first.
-    pub(crate) async fn pass(self: Arc<Self>, request: Request) -> Response {
+    pub(crate) async fn pass(self: Arc<Self>, request: Box<Request>) -> Response {
         let Self { router, state, admission, is_guarded } = &*self;
-        let next = |request| app::route(router, request);
+        let next = |request: Box<Request>| app::route(router, *request);
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
         let next = |request| readable(request, next);
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
@@ -46,17 +46,17 @@ impl Entrance {
 /// The steps that follow one step, and the handler.
 pub(crate) trait Next: Send {
     /// Passes the request on, and returns the answer.
-    fn run(self, request: Request) -> impl Future<Output = Response> + Send;
+    fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send;
 }
 
-impl<F: Future<Output = Response> + Send, N: FnOnce(Request) -> F + Send> Next for N {
-    fn run(self, request: Request) -> impl Future<Output = Response> + Send {
+impl<F: Future<Output = Response> + Send, N: FnOnce(Box<Request>) -> F + Send> Next for N {
+    fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send {
         self(request)
     }
 }
 
 /// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
-async fn readable(request: Request, next: impl Next) -> Response {
+async fn readable(request: Box<Request>, next: impl Next) -> Response {
     let uri = request.uri();
     let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
         (true, true) => return next.run(request).await,
@@ -69,7 +69,7 @@ async fn readable(request: Request, next: impl Next) -> Response {
 }
 
 /// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
-async fn fresh(request: Request, next: impl Next) -> Response {
+async fn fresh(request: Box<Request>, next: impl Next) -> Response {
     let mut response = next.run(request).await;
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
     response

@@ -244,7 +244,7 @@ fn parting(mut response: Response, stop: &CancellationToken) -> Response {
 fn only_short(app: App, bounds: Bounds) -> App {
     App::new(move |request| {
         let app = app.clone();
-        reconnecting(request, move |request| short(bounds, request, app))
+        reconnecting(Box::new(request), move |request: Box<Request>| short(bounds, *request, app))
     })
 }
 

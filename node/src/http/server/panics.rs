@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use super::entrance::Next;
 
 /// Passes a request on. If that panics, logs the request and answers with an internal error.
-pub(crate) async fn answer(request: Request, next: impl Next) -> Response {
+pub(crate) async fn answer(request: Box<Request>, next: impl Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");
@@ -32,10 +32,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_whose_handler_panics_may_have_been_applied() {
-        async fn broken(_: Request) -> Response {
+        async fn broken(_: Box<Request>) -> Response {
             panic!("a bug");
         }
-        let response = answer(Request::post("/").body(Body::empty()).unwrap(), broken).await;
+        let response = answer(Box::new(Request::post("/").body(Body::empty()).unwrap()), broken).await;
         let status = response.status().as_u16();
         let problem = Diagnostic::from_problem(status, &to_bytes(response.into_body(), 4096).await.unwrap());
         assert_eq!((problem.code, problem.maybe_applied), (Code::Internal, true));

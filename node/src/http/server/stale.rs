@@ -26,7 +26,7 @@ pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
 
 /// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
 /// treated like this, and every write is refused.
-pub(crate) async fn answer(is_read_only: bool, mut request: Request, next: impl Next) -> Response {
+pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl Next) -> Response {
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
     if is_read_only && !is_read {

@@ -67,7 +67,7 @@ impl Place {
 
 /// Lets a browser retry later. An `EventSource` gives up for good if the status is not 200. So a node that cannot serve
 /// a stream at the moment sends a stream with one event, which contains the problem.
-pub(crate) async fn reconnecting(request: Request, next: impl Next) -> Response {
+pub(crate) async fn reconnecting(request: Box<Request>, next: impl Next) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_event_source = accept.is_some_and(|accept| accept.contains("text/event-stream"));
     let response = next.run(request).await;

@@ -19,7 +19,7 @@ use futures_util::TryStreamExt as _;
 use super::entrance::Next;
 
 /// Returns an error if the body of a request stalls for `limit`, or if its answer takes that long.
-pub(super) async fn bounded(limit: Duration, mut request: Request, next: impl Next) -> Response {
+pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl Next) -> Response {
     let (begin, is_read) = (Instant::now(), request.method().is_safe());
     let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
     let gained_ms = is_large.then(|| measure(request.body_mut(), begin));
@@ -65,10 +65,10 @@ mod tests {
                 tokio::time::sleep(limit / 10).await;
                 std::io::Result::Ok(vec![0_u8; size])
             });
-            let read = |request: Request| async move {
+            let read = |request: Box<Request>| async move {
                 axum::body::to_bytes(request.into_body(), usize::MAX).await.unwrap().into_response()
             };
-            let answer = bounded(limit, Request::new(Body::from_stream(parts)), read).await;
+            let answer = bounded(limit, Box::new(Request::new(Body::from_stream(parts))), read).await;
             assert_eq!(answer.status().is_success(), is_read, "parts of {size} bytes");
         }
     }
