@@ -40,8 +40,6 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
-use api::diagnostic::{Code, Diagnostic};
-use axum::response::{IntoResponse, Response};
 use futures_util::future::OptionFuture;
 use sdk::error::StartError;
 use sdk::os::service_thread::vital;
@@ -194,17 +192,8 @@ fn router(state: HttpState, admission: Admission, is_guarded: bool) -> App {
     ] {
         add(&mut routes);
     }
-    let router = routes.finish().fallback(no_route).method_not_allowed_fallback(no_method).with_state(state.clone());
-    let entrance = Arc::new(Entrance { router, state, admission, is_guarded });
+    let entrance = Arc::new(Entrance { router: routes.finish(), state, admission, is_guarded });
     App::new(move |request| entrance.clone().pass(Box::new(request)))
-}
-
-async fn no_route(uri: axum::http::Uri) -> Response {
-    Diagnostic::new(Code::NotFound, format!("no such path: {}", uri.path())).into_response()
-}
-
-async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
-    Diagnostic::new(Code::MethodNotAllowed, format!("{} does not support {method}", uri.path())).into_response()
 }
 
 #[cfg(test)]

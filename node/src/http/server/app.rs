@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
-use tower_service::Service as _;
 
 /// Answers requests. Cheap to clone.
 #[derive(Clone)]
@@ -26,14 +24,11 @@ impl App {
 }
 
 #[cfg(test)]
-impl From<Router> for App {
-    fn from(router: Router) -> Self {
-        Self::new(move |request| route(&router, request))
+impl From<axum::Router> for App {
+    fn from(router: axum::Router) -> Self {
+        Self::new(move |request: Request| {
+            let answer = tower_service::Service::call(&mut router.clone(), request);
+            async move { answer.await.unwrap_or_else(|never| match never {}) }
+        })
     }
-}
-
-/// Passes a request to its handler.
-pub(crate) fn route(router: &Router, request: Request) -> BoxFuture<'static, Response> {
-    let answer = router.clone().call(request);
-    Box::pin(async move { answer.await.unwrap_or_else(|never| match never {}) })
 }

@@ -1,18 +1,18 @@
 //! The steps that every request passes before and after its handler, in their order.
 //!
-//! They are functions around the router. As its layers, each would be cloned and boxed for each request, which costs more
+//! They are functions around the router. As layers of tower, each would be cloned and boxed for each request, which costs more
 //! than most handlers. The request is boxed, because the future of each step holds it.
 
 use std::sync::Arc;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::is_text;
-use axum::Router;
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 
-use super::{app, panics, stale, streams, time_limit};
+use super::router::Router;
+use super::{panics, stale, streams, time_limit};
 use crate::http::HttpState;
 use crate::http::access::admission::{self, Admission};
 use crate::http::access::{guard, origins};
@@ -30,7 +30,7 @@ impl Entrance {
     /// Answers a request. It passes the steps from the last line to the first.
     pub(crate) async fn pass(self: Arc<Self>, request: Box<Request>) -> Response {
         let Self { router, state, admission, is_guarded } = &*self;
-        let next = |request: Box<Request>| app::route(router, *request);
+        let next = |request| router.answer(state, request);
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
         let next = |request| readable(request, next);
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);

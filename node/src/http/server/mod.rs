@@ -10,6 +10,7 @@ pub(crate) mod listening;
 mod own_state;
 pub(crate) mod panics;
 pub(crate) mod problem;
+mod router;
 pub(crate) mod routes;
 pub(crate) mod socket;
 pub(crate) mod stale;

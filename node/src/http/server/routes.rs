@@ -14,25 +14,20 @@ use std::sync::Arc;
 use api::client::Raw;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, PathParameters, Route};
-use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, RawPathParams, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, IntoResponseParts, Response};
-use axum::routing::{MethodFilter, on, post};
-use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _};
 use protocol::sorting::CollectTree as _;
-use protocol::state::RightKind;
 use serde::Serialize;
 
-use super::body;
+use super::router::{Call, Handler, Router, Started, Target};
 use crate::http::HttpState;
 
 /// The routes that have a handler so far.
 #[derive(Default)]
 pub(crate) struct Routes {
-    router: Router<HttpState>,
+    paths: Vec<(String, Vec<Target>)>,
     served: Vec<Route>,
 }
 
@@ -46,10 +41,10 @@ impl Routes {
         F: Future<Output = Answer<R>> + Send + 'static,
     {
         // Only this closure is compiled for each endpoint.
-        let handler = move |Call { state, headers, kind, path, uri, body }| -> Answer<BoxFuture<'static, Answer>> {
-            let path = P::read(kind, &mut path.iter().map(|(_, value)| value));
+        let handler = move |Call { state, headers, kind, names, query, body }: Call<'_>| -> Started {
+            let path = P::read(kind, &mut names.iter().map(|name| &**name));
             let path = path.expect("a path has the parameters of its declaration");
-            let answer = handler(state, headers, path, I::read(uri.query().unwrap_or_default(), body)?);
+            let answer = handler(state, headers, path, I::read(query, body)?);
             Ok(answer.map_ok(R::into_http).boxed())
         };
         self.insert(endpoint.route, I::HAS_BODY, Arc::new(handler));
@@ -57,8 +52,9 @@ impl Routes {
 
     /// Adds the error for a path that has a name and then an unknown verb.
     pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
-        let refuse = move |Path((name, verb)): Path<(String, String)>| async move { error(&name, &verb) };
-        self.router = std::mem::take(&mut self.router).route(path, post(refuse));
+        let handler: Handler =
+            Arc::new(move |call: Call<'_>| -> Started { Err(error(&call.names[0], &call.names[1])) });
+        self.add_target(path, Target { method: const { &Method::POST }, kind: None, has_body: false, handler });
     }
 
     /// Returns the router.
@@ -66,43 +62,30 @@ impl Routes {
     /// # Panics
     ///
     /// If an endpoint has no handler, or is missing in [`api::routes::all`].
-    pub(crate) fn finish(self) -> Router<HttpState> {
+    pub(crate) fn finish(self) -> Router {
         let name = |route: &Route| format!("{} {}", route.method, route.path);
         let declared: BTreeSet<_> = api::routes::all().map(name).collect_tree();
         let served: BTreeSet<_> = self.served.iter().map(name).collect_tree();
         let unmatched: Vec<_> = declared.symmetric_difference(&served).collect();
         assert!(unmatched.is_empty(), "these endpoints lack a handler, or their line in `api::routes`: {unmatched:?}");
-        self.router
+        Router::new(self.paths)
     }
 
     fn insert(&mut self, route: Route, has_body: bool, handler: Handler) {
-        let method = MethodFilter::try_from(route.method.clone()).expect("an endpoint has a standard method");
         for (path, kind) in route.paths() {
-            let handler = handler.clone();
-            let serve = move |State(state): State<HttpState>, path: RawPathParams, mut request: Request| async move {
-                let (headers, uri) = (std::mem::take(request.headers_mut()), request.uri().clone());
-                let body = if has_body { body::whole(uri.path(), request.into_body()).await } else { Ok(Bytes::new()) };
-                let answer = handler(Call { state, headers, kind, path, uri, body })?;
-                answer.await
-            };
-            self.router = std::mem::take(&mut self.router).route(&path, on(method, serve));
+            self.add_target(&path, Target { method: route.method, kind, has_body, handler: handler.clone() });
         }
         self.served.push(route);
     }
-}
 
-/// A handler without its types. It fails at once if the query is invalid.
-type Handler = Arc<dyn Fn(Call) -> Answer<BoxFuture<'static, Answer>> + Send + Sync>;
-
-/// A request whose parameters are not parsed yet.
-struct Call {
-    state: HttpState,
-    headers: HeaderMap,
-    /// The kind of right, if the route has a path for each kind.
-    kind: Option<RightKind>,
-    path: RawPathParams,
-    uri: Uri,
-    body: Result<Bytes, Diagnostic>,
+    fn add_target(&mut self, path: &str, target: Target) {
+        let Some((_, targets)) = self.paths.iter_mut().find(|(known, _)| known.as_str() == path) else {
+            return self.paths.push((path.to_owned(), vec![target]));
+        };
+        let method = target.method;
+        assert!(targets.iter().all(|other| other.method != method), "{method} {path} has two handlers");
+        targets.push(target);
+    }
 }
 
 /// The result of a handler.

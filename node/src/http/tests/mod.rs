@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use ::actors::{Inspection, KeptSession};
 use api::client::{Cluster, Request};
+use api::diagnostic::{Code, Diagnostic};
 use api::{client, types};
 use axum::http::Method;
 use futures_util::FutureExt as _;

@@ -85,6 +85,25 @@ async fn the_chunks_of_a_body_are_joined() {
 }
 
 #[tokio::test]
+async fn a_path_serves_head_like_get_and_names_its_methods() {
+    let fixture = fixture();
+    fixture.once(Request::new(Method::PUT, "/v1/kv/a").bytes("abc")).await.unwrap();
+    let head = fixture.raw(asks("HEAD /v1/kv/a", "")).await;
+    assert!(head.contains("content-length: 3\r\n") && head.ends_with("\r\n\r\n"), "{head}");
+    let refused = fixture.raw(asks("PATCH /v1/kv/a", "")).await;
+    assert!(refused.contains("allow: GET,HEAD,PUT,DELETE\r\n"), "{refused}");
+}
+
+#[tokio::test]
+async fn only_the_escapes_of_a_path_are_decoded() {
+    let fixture = fixture();
+    for (sent, key) in [("a+b", "a+b"), ("a%2Fb", "a/b"), ("%+f", "%+f"), ("%2541", "%41")] {
+        let answer = fixture.raw(asks(&format!("PUT /v1/kv/{sent}"), "")).await;
+        assert!(answer.contains(&format!(r#""key":"{key}""#)), "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn what_a_foreign_page_embeds_is_refused() {
     let fixture = fixture();
     let answer = fixture.raw(asks("GET /v1/status", "sec-fetch-site: cross-site\r\nsec-fetch-mode: no-cors\r\n")).await;

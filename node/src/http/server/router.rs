@@ -1,0 +1,104 @@
+//! The router: it passes a request to the handler of its path and method.
+//!
+//! It uses the matcher of axum directly. The router of axum adds extensions and boxed services to each request, which no
+//! handler needs.
+
+use std::borrow::Cow;
+use std::mem::take;
+use std::sync::Arc;
+
+use api::diagnostic::{Code, Diagnostic};
+use api::endpoint::unescaped_text;
+use axum::body::{Body, Bytes, HttpBody as _};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use axum::response::{IntoResponse as _, Response};
+use futures_util::future::BoxFuture;
+use protocol::state::RightKind;
+
+use super::body;
+use crate::http::HttpState;
+
+/// The targets of each path.
+pub(crate) struct Router(matchit::Router<Vec<Target>>);
+
+/// One method of one path, with its handler.
+pub(super) struct Target {
+    pub(super) method: &'static Method,
+    /// The kind of right, if the route has a path for each kind.
+    pub(super) kind: Option<RightKind>,
+    pub(super) has_body: bool,
+    pub(super) handler: Handler,
+}
+
+/// A handler without its types.
+pub(super) type Handler = Arc<dyn Fn(Call<'_>) -> Started + Send + Sync>;
+
+/// The future of a handler, or the error for invalid parameters.
+pub(super) type Started = Result<BoxFuture<'static, Result<Response, Diagnostic>>, Diagnostic>;
+
+/// A request whose parameters are not parsed yet.
+pub(super) struct Call<'a> {
+    pub(super) state: HttpState,
+    pub(super) headers: HeaderMap,
+    pub(super) kind: Option<RightKind>,
+    /// The parameters of the path, decoded.
+    pub(super) names: Vec<Cow<'a, str>>,
+    pub(super) query: &'a str,
+    pub(super) body: Result<Bytes, Diagnostic>,
+}
+
+impl Router {
+    pub(super) fn new(paths: Vec<(String, Vec<Target>)>) -> Self {
+        let mut matcher = matchit::Router::new();
+        for (path, targets) in paths {
+            matcher.insert(path, targets).expect("the declared paths are valid and do not conflict");
+        }
+        Self(matcher)
+    }
+
+    /// Answers a request. The handler of `GET` also serves `HEAD`.
+    pub(super) async fn answer(&self, state: &HttpState, request: Box<Request>) -> Response {
+        let is_head = request.method() == Method::HEAD;
+        let response = self.call(state, request).await.into_response();
+        if is_head { without_body(response) } else { response }
+    }
+
+    async fn call(&self, state: &HttpState, mut request: Box<Request>) -> Result<Response, Diagnostic> {
+        let (headers, body) = (take(request.headers_mut()), take(request.body_mut()));
+        let (method, path, query) = (request.method(), request.uri().path(), request.uri().query().unwrap_or_default());
+        let found = self.0.at(path).map_err(|_| Diagnostic::new(Code::NotFound, format!("no such path: {path}")))?;
+        let Some(target) = found.value.iter().find(|target| target.serves(method)) else {
+            return Ok(not_allowed(method, path, found.value));
+        };
+        let body = if target.has_body { body::whole(path, body).await } else { Ok(Bytes::new()) };
+        let names = found.params.iter().map(|(_, name)| unescaped_text(name)).collect();
+        let answer = (target.handler)(Call { state: state.clone(), headers, kind: target.kind, names, query, body })?;
+        answer.await
+    }
+}
+
+impl Target {
+    fn serves(&self, method: &Method) -> bool {
+        self.method == method || (self.method == Method::GET && method == Method::HEAD)
+    }
+
+    /// Returns its part of the header `Allow`.
+    fn allowed(&self) -> &'static str {
+        if self.method == Method::GET { "GET,HEAD" } else { self.method.as_str() }
+    }
+}
+
+fn not_allowed(method: &Method, path: &str, targets: &[Target]) -> Response {
+    let allowed: Vec<_> = targets.iter().map(Target::allowed).collect();
+    let problem = Diagnostic::new(Code::MethodNotAllowed, format!("{path} does not support {method}"));
+    ([(header::ALLOW, allowed.join(","))], problem).into_response()
+}
+
+/// Drops the body, which ends a stream. The answer still names the length, if that is known.
+fn without_body(mut response: Response) -> Response {
+    if let Some(length) = response.body().size_hint().exact() {
+        response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(length));
+    }
+    response.map(|_| Body::empty())
+}
