@@ -3,8 +3,10 @@
 //! Linux has no call for that, and a list of thousands of processes takes longer than a short command. So all searches
 //! share one recent list, the census. A process gets another's session or mark only by its birth, and the kernel gives
 //! out ids in ascending order. So it is either in the census, or has one of the ids that were given out since.
+//!
+//! A session that this process has just started needs no census: its leader has the first of those ids.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
@@ -20,7 +22,9 @@ use crate::Mark;
 
 /// Returns the running processes of a session. The list may also have the ids of their threads.
 pub(super) fn members(session: Pid) -> Vec<Pid> {
-    let mut ids = with_census(|census, last| census.candidates(session, last));
+    let mut ids = STARTS
+        .candidates(session, last_id)
+        .unwrap_or_else(|| with_census(|census, last| census.candidates(session, last)));
     ids.sort_unstable();
     ids.dedup();
     ids.retain(|&id| id != session || !is_ended_child(id));
@@ -64,6 +68,28 @@ fn is_ended_child(id: Pid) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     rustix::process::Pid::from_raw(id.as_raw())
         .is_some_and(|id| matches!(waitid(WaitId::Pid(id), options), Ok(Some(_))))
+}
+
+/// The sessions that this process has started recently, each with a time before its start.
+pub(super) struct Starts(Mutex<VecDeque<(Pid, Instant)>>);
+
+pub(super) static STARTS: Starts = Starts(Mutex::new(VecDeque::new()));
+
+impl Starts {
+    pub(super) fn note(&self, session: Pid, begun: Instant) {
+        let mut starts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        starts.push_front((session, begun));
+        starts.truncate(STARTS_MAX);
+    }
+
+    /// Returns all ids since the start of a session. Returns `None` if they are unknown or many, or may have wrapped around.
+    fn candidates(&self, session: Pid, last_id: fn() -> Option<i32>) -> Option<Vec<Pid>> {
+        let (_, begun) =
+            *self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find(|(id, _)| *id == session)?;
+        let (first, last) = (session.as_raw(), last_id()?);
+        let is_recent = begun.elapsed() <= AGE_MAX && (0..=NEWER_MAX).contains(&(last - first));
+        is_recent.then(|| (first..=last).map(Pid::from_raw).collect())
+    }
 }
 
 /// Runs a search with a recent census and the last id that was given out.
@@ -137,8 +163,12 @@ fn last_id() -> Option<i32> {
     str::from_utf8(&text[..len]).ok()?.trim().parse().ok()
 }
 
-/// Maximum age of a census. To go through all of 32,768 ids in this time, a machine must start 130,000 processes a second.
+/// Maximum age of a census or a start. To go through all of 32,768 ids in this time, a machine must start
+/// 130,000 processes a second.
 const AGE_MAX: Duration = Duration::from_millis(250);
+
+/// Maximum number of starts that are kept. The census serves the earlier ones.
+const STARTS_MAX: usize = 256;
 
 /// Maximum number of sessions that one search follows.
 const SESSIONS_MAX: usize = 1024;
@@ -159,6 +189,19 @@ mod tests {
         let census = Census { taken: Instant::now(), last: Some(1_000), sessions: vec![(old, old)], marks: None };
         assert!(census.candidates(old, Some(1_007)).contains(&lower));
         assert_eq!(census.candidates(new, Some(1_007)), [new, Pid::from_raw(1_007), new]);
+    }
+
+    #[test]
+    fn a_start_replaces_the_census_only_while_its_ids_cannot_have_wrapped_around() {
+        let (starts, [old, new, other]) = (Starts(Mutex::default()), [1_000, 1_001, 1_002].map(Pid::from_raw));
+        starts.note(old, Instant::now().checked_sub(2 * AGE_MAX).unwrap());
+        // This start stays recent on a slow machine, too.
+        starts.note(new, Instant::now() + Duration::from_secs(3_600));
+        let found = [old, new, other].map(|session| starts.candidates(session, || Some(1_002)));
+        assert_eq!(found, [None, Some(vec![new, other]), None]);
+        assert_eq!(starts.candidates(new, || None), None);
+        assert_eq!(starts.candidates(new, || Some(301)), None);
+        assert_eq!(starts.candidates(new, || Some(1_002 + NEWER_MAX)), None);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::ffi::{CString, OsStr, c_char, c_int};
 use std::os::fd::{BorrowedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 use std::{env, io, mem, ptr};
 
 use nix::errno::Errno;
@@ -28,14 +29,17 @@ use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
-use super::{descriptors, mark, oom};
+use super::{census, descriptors, mark, oom};
 use crate::{Command, Launch, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
 pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
-    let child = Child::prepare(launch)?;
+    let (child, begun) = (Child::prepare(launch)?, Instant::now());
     let (id, failure) = launch.abort.guard(|pipe| create(&child, pipe))?;
-    let Some(error) = failure else { return Ok(id) };
+    let Some(error) = failure else {
+        census::STARTS.note(id, begun);
+        return Ok(id);
+    };
     // The reader may have ended.
     let _ = launch.announce_to.map(|pipe| rustix::io::write(pipe, &(-id.as_raw()).to_ne_bytes()));
     while waitpid(id, None) == Err(Errno::EINTR) {}
