@@ -82,9 +82,8 @@ impl<'a> Child<'a> {
     fn prepare(launch: &'a Launch<'a>) -> io::Result<Self> {
         let command = &launch.command;
         let arguments = [&command.program].into_iter().chain(&command.arguments);
-        let arguments = Strings::new(arguments.map(|argument| argument.as_bytes().to_vec()))?;
-        let variables =
-            command.variables.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat());
+        let arguments = Strings::new(arguments.map(|argument| [argument.as_bytes()]))?;
+        let variables = command.variables.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()]);
         let environment = Strings::new(variables)?;
         let folder = command.folder.as_ref().map(|folder| CString::new(folder.as_os_str().as_bytes())).transpose()?;
         let files = candidates(command).into_iter().map(|file| CString::new(file.as_os_str().as_bytes()));
@@ -168,14 +167,23 @@ fn advise_memory(bytes: u64) {
 struct Strings {
     /// The addresses of the strings, and then a null pointer.
     pointers: Vec<*const c_char>,
-    _strings: Vec<CString>,
+    _bytes: Vec<u8>,
 }
 
 impl Strings {
-    fn new(strings: impl Iterator<Item = Vec<u8>>) -> io::Result<Self> {
-        let strings = strings.map(CString::new).collect::<Result<Vec<_>, _>>()?;
-        let pointers = strings.iter().map(|string| string.as_ptr()).chain([ptr::null()]).collect();
-        Ok(Self { pointers, _strings: strings })
+    /// Joins the parts of each string.
+    fn new<'a, const N: usize>(strings: impl Iterator<Item = [&'a [u8]; N]>) -> io::Result<Self> {
+        let (mut bytes, mut starts) = (Vec::<u8>::new(), Vec::new());
+        for parts in strings {
+            if parts.iter().any(|part| part.contains(&0)) {
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, "data provided contains a nul byte"));
+            }
+            starts.push(bytes.len());
+            parts.into_iter().for_each(|part| bytes.extend_from_slice(part));
+            bytes.push(0);
+        }
+        let pointers = starts.into_iter().map(|start| bytes[start..].as_ptr().cast::<c_char>());
+        Ok(Self { pointers: pointers.chain([ptr::null()]).collect(), _bytes: bytes })
     }
 }
 
