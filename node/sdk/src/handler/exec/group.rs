@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::io::PipeWriter;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -62,11 +63,13 @@ impl Group {
     /// The report contains what it has printed, whatever ended it. `dropped` kills all processes at once.
     pub(super) async fn work(
         self,
-        (stdin, mut outputs): (pipe::Sender, Outputs),
+        (stdin, mut outputs): (PipeWriter, Outputs),
         Io { input, mut written, log, mut meter, .. }: Io,
         stop: impl Future<Output = Stop>,
         dropped: CancellationToken,
     ) -> Result<End, TaskError> {
+        // Without input, this closes the pipe.
+        let stdin = (!input.is_empty()).then(move || pipe::Sender::from_owned_fd(stdin.into())).transpose()?;
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
         }
@@ -129,7 +132,7 @@ impl Group {
     /// kept. The result has no report yet.
     async fn supervise(
         &self,
-        mut stdin: pipe::Sender,
+        stdin: Option<pipe::Sender>,
         input: &[u8],
         open: &Open,
         log: &AttemptLog,
@@ -137,9 +140,10 @@ impl Group {
     ) -> End {
         let mut stop = pin!(stop);
         let feed = async move {
-            // A program may end without reading its input. That is no error.
-            let _ = stdin.write_all(input).await;
-            drop(stdin);
+            if let Some(mut stdin) = stdin {
+                // A program may end without reading its input. That is no error.
+                let _ = stdin.write_all(input).await;
+            }
             future::pending().await
         };
         let end = async {

@@ -8,14 +8,14 @@
 //! * If the command holds resources, it has a mark, and its inner sessions get all signals, too.
 
 use std::collections::BTreeSet;
-use std::io;
+use std::io::{self, PipeReader, PipeWriter};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use platform::{Abort, Command, InnerSession, Launch, Mark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
-use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::net::unix::pipe::Receiver;
 
 use crate::handler::janitor::{Janitor, NotedMark};
 use crate::os::open_files;
@@ -50,14 +50,10 @@ impl Leader {
         has_resources: bool,
         janitor: Option<Arc<Janitor>>,
         abort: Abort,
-    ) -> io::Result<(Self, Sender, Outputs)> {
+    ) -> io::Result<(Self, PipeWriter, Outputs)> {
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
         let input_pipe = rustix::fs::fstat(&stdin.0)?.st_ino;
-        let input = Sender::from_owned_fd(stdin.1.into())?;
-        let outputs = Outputs {
-            stdout: Receiver::from_owned_fd(stdout.0.into())?,
-            stderr: Receiver::from_owned_fd(stderr.0.into())?,
-        };
+        let outputs = Outputs { stdout: receiver(stdout.0)?, stderr: receiver(stderr.0)? };
         let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
@@ -68,7 +64,7 @@ impl Leader {
         match Process::numbered(id.as_raw()) {
             Ok(process) => {
                 let (process, inner) = (Arc::new(process), Mutex::default());
-                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, input, outputs))
+                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, stdin.1, outputs))
             }
             Err(error) => {
                 ProcessSession::led_by(id).kill();
@@ -164,6 +160,12 @@ impl Drop for Leader {
             collect(id, janitor.as_deref());
         });
     }
+}
+
+/// Registers a pipe with the runtime. Its type makes the system calls of tokio's checks needless.
+fn receiver(pipe: PipeReader) -> io::Result<Receiver> {
+    rustix::io::ioctl_fionbio(&pipe, true)?;
+    Receiver::from_owned_fd_unchecked(pipe.into())
 }
 
 /// Collects a child that has ended or was killed. After that, its number may belong to another process.

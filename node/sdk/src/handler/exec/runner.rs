@@ -15,7 +15,6 @@ use std::time::Duration;
 use api::escaping;
 use nix::errno::Errno;
 use platform::{Abort, Command};
-use tokio::net::unix::pipe;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
@@ -47,7 +46,7 @@ pub(super) struct Runner {
 }
 
 /// A command that has started, with its pipes.
-type Started = (Group, (pipe::Sender, Outputs));
+type Started = (Group, (io::PipeWriter, Outputs));
 
 impl Runner {
     /// Starts the thread that supervises the commands.
