@@ -22,13 +22,14 @@
 //! * The janitor is told a mark before any process has it. Each mark is random, and serves one command.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write as _};
-use std::os::fd::{AsFd as _, BorrowedFd};
+use std::io::{self, BufReader, Read, Write as _};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
 use platform::{Mark, ProcessSession, system};
@@ -111,7 +112,7 @@ pub fn run() {
     // The node may be a command itself, whose session is killed as a whole.
     ProcessSession::detach();
     system().remove_own_mark();
-    let (groups, marks) = left(io::stdin().lock());
+    let (groups, marks) = left(BufReader::new(Batched(io::stdin().lock())));
     for group in groups {
         ProcessSession::led_by(Pid::from_raw(group)).kill();
     }
@@ -139,6 +140,22 @@ fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<Mark>) {
     (groups, marks)
 }
 
+/// A pipe in which messages gather before each read, so that not each of them wakes the janitor.
+struct Batched<P>(P);
+
+impl<P: Read + AsFd> Read for Batched<P> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        // Linux ends this pause as soon as the pipe closes. Other systems may not.
+        if !platform::is_portable() {
+            let _ = poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::empty())], GATHER_MS);
+        }
+        self.0.read(buffer)
+    }
+}
+
+/// Time for which messages gather, in milliseconds. Even the smallest pipe holds those of 128 commands.
+const GATHER_MS: u8 = 20;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -148,6 +165,9 @@ mod tests {
         let [ended, running] = [7, u64::MAX].map(Mark::new);
         let mut words = [ended, running, ended].map(message_of).concat();
         words.extend([7, 256, -7].map(i32::to_ne_bytes).concat());
-        assert_eq!(left(&words[..]), (BTreeSet::from([256]), BTreeSet::from([running])));
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(&words).unwrap();
+        drop(writer);
+        assert_eq!(left(BufReader::new(Batched(reader))), (BTreeSet::from([256]), BTreeSet::from([running])));
     }
 }
