@@ -15,13 +15,12 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
-use protocol::state::{Calendar, TaskState, TaskView};
+use protocol::state::{TaskState, TaskView};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use super::task;
-use super::task_dates::add_dates;
-use super::task_details::add_warnings;
+use super::task_details::add_dates_and_warnings;
 use crate::http::HttpState;
 use crate::http::server::routes::Answer;
 
@@ -36,8 +35,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
     let look = |id| client.wait(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
-    // An answer that comes soon does not wait for the calendar.
-    let mut found = Found { calendar: state.calendar().await, ..Found::default() };
+    let mut found = Found::default();
     if wait.is_zero() {
         while !found.is_full()
             && let Some((id, task)) = tasks.next().await
@@ -80,8 +78,6 @@ struct Found {
     missing: Vec<String>,
     /// Total size of the outputs, in bytes.
     size: usize,
-    /// The dates as they were at the beginning of the request.
-    calendar: Calendar,
 }
 
 impl Found {
@@ -109,9 +105,7 @@ impl Found {
     async fn respond(self, state: &HttpState, headers: &HeaderMap, begin: Instant) -> Answer {
         let client = &state.client(headers);
         let mut tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
-        state.answer(add_warnings(&state.report_reader(headers), &mut tasks)).await?;
-        let calendar = if begin.elapsed() < CALENDAR_AGE_MAX { self.calendar } else { state.calendar().await };
-        tasks.iter_mut().for_each(|task| add_dates(task, &calendar));
+        add_dates_and_warnings(state, headers, &mut tasks).await?;
         Ok(Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response())
     }
 }
@@ -131,6 +125,3 @@ const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
 const GATHER_EACH: Duration = Duration::from_micros(250);
 
 const MARGIN: Duration = Duration::from_secs(1);
-
-/// The calendar changes with the master, and an election takes longer than this.
-const CALENDAR_AGE_MAX: Duration = Duration::from_millis(50);

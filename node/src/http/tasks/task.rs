@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 
 use super::task_answer;
 use super::task_dates::add_dates;
-use super::task_details::{add_details, add_warnings};
+use super::task_details::{add_dates_and_warnings, add_details};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::quota;
@@ -98,11 +98,12 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         None => state.answer(details::with_view(&client, id)).await.map_err(|error| about(id, error))?,
     };
     let mut task = with_output(&state, &client, &view, begin).await;
+    let Some(details) = details else {
+        add_dates_and_warnings(&state, &headers, std::slice::from_mut(&mut task)).await?;
+        return Ok(task);
+    };
     let calendar = state.calendar().await;
-    match details {
-        Some(details) => add_details(&mut task, details, &calendar),
-        None => state.answer(add_warnings(&state.report_reader(&headers), std::slice::from_mut(&mut task))).await?,
-    }
+    add_details(&mut task, details, &calendar);
     add_dates(&mut task, &calendar);
     Ok(task)
 }

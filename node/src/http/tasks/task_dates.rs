@@ -14,6 +14,14 @@ impl HttpState {
     /// Returns the dates of cluster times, as this node knows them. An answer is useful without dates, so the calendar
     /// is empty if it cannot be read.
     pub(super) async fn calendar(&self) -> Calendar {
+        match self.inspect(|state| state.calendar().clone()).await {
+            Some(calendar) => calendar,
+            None => Box::pin(self.ask_for_calendar()).await,
+        }
+    }
+
+    /// Does the same with a query, which also works on a node that does not hold the log.
+    pub(super) async fn ask_for_calendar(&self) -> Calendar {
         let client = self.node.client().timeout(TIMEOUT).stale();
         client.read(Query::Calendar).await.ok().and_then(|answer| answer.try_into().ok()).unwrap_or_default()
     }

@@ -1,22 +1,49 @@
 //! The facts in the answer for a task that its view lacks.
 
+use std::collections::BTreeMap;
+
 use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
-use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
-use sdk::client::Client;
-use sdk::error::Error;
+use axum::http::HeaderMap;
+use protocol::TaskId;
+use protocol::state::{Calendar, PackedHook, PlanView, State, TaskDetails, TaskStage};
 use sdk::tasks::{details, held_tasks, summary};
 
 use super::hooks;
 use super::task::task_id;
-use super::task_dates::date_of;
+use super::task_dates::{add_dates, date_of};
 use super::worker_sessions::add_runners;
+use crate::http::HttpState;
+use crate::http::server::routes::Answer;
 
-/// Adds the warnings to those of these tasks that are done. An output must not be shown if this fails.
-pub(super) async fn add_warnings(client: &Client, tasks: &mut [Task]) -> Result<(), Error> {
+/// Adds the dates, and the warnings of the tasks that are done. An output must not be shown if this fails.
+pub(super) async fn add_dates_and_warnings(state: &HttpState, headers: &HeaderMap, tasks: &mut [Task]) -> Answer<()> {
     let done = |task: &Task| task_id(&task.id).ok().filter(|_| task.state == TaskState::Done);
-    let warnings = details::warnings(client, &Vec::from_iter(tasks.iter().filter_map(done))).await?;
-    tasks.iter_mut().for_each(|task| task.warning = done(task).and_then(|id| warnings.get(&id).cloned()));
+    let ids: Vec<TaskId> = tasks.iter().filter_map(done).collect();
+    let asked = ids.clone();
+    let (calendar, warnings) = match state.inspect(move |own| read_applied(own, &asked)).await.flatten() {
+        Some(found) => found,
+        None => Box::pin(ask_cluster(state, headers, &ids)).await?,
+    };
+    for task in tasks {
+        task.warning = done(task).and_then(|id| warnings.get(&id).cloned());
+        add_dates(task, &calendar);
+    }
     Ok(())
+}
+
+type Warnings = BTreeMap<TaskId, String>;
+
+/// Returns `None` unless this state has the ends of all these tasks. Their warnings never change afterwards.
+fn read_applied(state: &State, done: &[TaskId]) -> Option<(Calendar, Warnings)> {
+    let is_applied = done.iter().all(|&id| state.task_stage(id) == Some(TaskStage::Done));
+    let warnings = done.iter().filter_map(|&id| Some((id, state.task_warning(id)?)));
+    is_applied.then(|| (state.calendar().clone(), warnings.collect()))
+}
+
+async fn ask_cluster(state: &HttpState, headers: &HeaderMap, done: &[TaskId]) -> Answer<(Calendar, Warnings)> {
+    let reader = state.report_reader(headers);
+    let (calendar, warnings) = tokio::join!(state.ask_for_calendar(), state.answer(details::warnings(&reader, done)));
+    Ok((calendar, warnings?))
 }
 
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
