@@ -89,19 +89,44 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         None
     } else {
         // A stopping node answers with the current state, so that the client can continue at another node.
-        state.stopping.run_until_cancelled(state.answer(client.wait(id, wait))).await
+        state.stopping.run_until_cancelled(state.answer(Box::pin(client.wait(id, wait)))).await
     };
-    let (view, details) = match waited.transpose().map_err(|error| about(id, error))? {
-        Some(view) if view.state.is_final() => (view, None),
+    // These futures are large, and a request needs only one of them.
+    match waited.transpose().map_err(|error| about(id, error))? {
+        Some(view) if view.state.is_final() => Box::pin(show_view(&state, &headers, &client, &view, begin)).await,
+        seen => Box::pin(show_details(&state, &headers, &client, id, seen, begin)).await,
+    }
+}
+
+/// Returns the answer for a task without its details.
+async fn show_view(
+    state: &HttpState,
+    headers: &HeaderMap,
+    client: &Client,
+    view: &TaskView,
+    begin: Instant,
+) -> Answer<Task> {
+    let mut task = with_output(state, client, view, begin).await;
+    add_dates_and_warnings(state, headers, std::slice::from_mut(&mut task)).await?;
+    Ok(task)
+}
+
+/// Reads a task with its details, and returns its answer. `seen` is the result of a wait for it.
+async fn show_details(
+    state: &HttpState,
+    headers: &HeaderMap,
+    client: &Client,
+    id: TaskId,
+    seen: Option<TaskView>,
+    begin: Instant,
+) -> Answer<Task> {
+    let (view, details) = match seen {
         // A wait must not fail for the details.
-        Some(view) => details::with_view(&client, id).await.unwrap_or((view, None)),
-        None => state.answer(details::with_view(&client, id)).await.map_err(|error| about(id, error))?,
+        Some(view) => details::with_view(client, id).await.unwrap_or((view, None)),
+        None => state.answer(details::with_view(client, id)).await.map_err(|error| about(id, error))?,
     };
-    let mut task = with_output(&state, &client, &view, begin).await;
-    let Some(details) = details else {
-        add_dates_and_warnings(&state, &headers, std::slice::from_mut(&mut task)).await?;
-        return Ok(task);
-    };
+    let Some(details) = details else { return show_view(state, headers, client, &view, begin).await };
+    let mut task = with_output(state, client, &view, begin).await;
     let calendar = state.calendar().await;
     add_details(&mut task, details, &calendar);
     add_dates(&mut task, &calendar);
@@ -123,8 +148,9 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
 /// Returns the answer for a task, without dates. If the task was cancelled, its output so far is included. The request
 /// for it began at `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
+    let output = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await;
     let mut task = task_answer::task(view, &*state.node);
-    if let Some(output) = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await {
+    if let Some(output) = output {
         (task.output, task.output_encoding) = encoded(&output);
     }
     task
