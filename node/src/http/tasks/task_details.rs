@@ -99,3 +99,13 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
         task.deadline_ms = deadline.map(|deadline| deadline.0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_that_lags_says_nothing_about_warnings() {
+        assert!(read_applied(&State::default(), &[TaskId(1)]).is_none());
+    }
+}

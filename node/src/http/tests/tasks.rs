@@ -23,6 +23,24 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
 }
 
 #[tokio::test]
+async fn a_wait_tells_the_warning_on_nodes_with_and_without_the_log() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let worker = fixture.toy.add_worker("tenure.echo");
+    let id = fixture.echo().await;
+    let task = api::parse::task(&id).unwrap();
+    fixture.toy.grant_first(worker, task);
+    let (fence, report) = (fixture.toy.fence(task), protocol::state::AttemptReport::Warning("cut".into()));
+    fixture.toy.call(Work::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
+    fixture.toy.finish(worker, task, Outcome::done("1"));
+    for holds_log in [true, false] {
+        fixture.toy.holds_log.store(holds_log, Ordering::SeqCst);
+        assert_eq!(fixture.get(&format!("/v1/tasks/{id}?wait=30s")).await["warning"], "cut");
+        assert_eq!(fixture.get(&format!("/v1/tasks?ended={id}")).await["tasks"][0]["warning"], "cut");
+    }
+}
+
+#[tokio::test]
 async fn a_list_takes_the_states_waiting_and_running() {
     let fixture = fixture();
     fixture.toy.add_worker("tenure.echo");
