@@ -8,9 +8,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::{EndedTasks, Schema};
-use axum::Json;
 use axum::http::HeaderMap;
-use axum::response::IntoResponse as _;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -22,7 +20,7 @@ use sdk::error::Error;
 use super::task;
 use super::task_details::add_dates_and_warnings;
 use crate::http::HttpState;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::{Answer, json};
 
 /// Answers shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by then.
 pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
@@ -106,7 +104,7 @@ impl Found {
         let client = &state.client(headers);
         let mut tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
         add_dates_and_warnings(state, headers, &mut tasks).await?;
-        Ok(Json(EndedTasks { schema: Schema, tasks, missing: self.missing }).into_response())
+        Ok(json(&EndedTasks { schema: Schema, tasks, missing: self.missing }))
     }
 }
 
