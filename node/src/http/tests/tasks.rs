@@ -25,8 +25,8 @@ async fn a_submitted_task_can_be_read_waited_for_and_listed() {
 #[tokio::test]
 async fn a_wait_tells_the_warning_on_nodes_with_and_without_the_log() {
     let fixture = fixture();
-    fixture.toy.upgrade();
     let worker = fixture.toy.add_worker("tenure.echo");
+    fixture.toy.upgrade();
     let id = fixture.echo().await;
     let task = api::parse::task(&id).unwrap();
     fixture.toy.grant_first(worker, task);
