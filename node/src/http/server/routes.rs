@@ -158,7 +158,7 @@ pub(crate) fn typed(content_type: HeaderValue, body: Bytes) -> Response {
 }
 
 fn unwritable(error: &serde_json::Error) -> Response {
-    Diagnostic::new(Code::Internal, format!("cannot write the answer: {error}")).maybe_applied(true).into_response()
+    Diagnostic::new(Code::Internal, format!("cannot write the answer: {error}")).into_response()
 }
 
 /// The bytes and headers that an answer about one task or key needs, so that its buffers seldom grow.
