@@ -340,10 +340,13 @@ impl Client {
     }
 
     /// Sends work whatever the version of the cluster is. A refusal is an error.
-    async fn send(&self, work: Work, timeout: Duration) -> Result<Answer, Error> {
-        match self.backend.call(work, timeout).await? {
-            Answer::Refused(refused) => Err(refused.into()),
-            answer => Ok(answer),
+    fn send(&self, work: Work, timeout: Duration) -> impl Future<Output = Result<Answer, Error>> + Send {
+        let call = self.backend.call(work, timeout);
+        async move {
+            match call.await? {
+                Answer::Refused(refused) => Err(Error::from(refused)),
+                answer => Ok(answer),
+            }
         }
     }
 }
