@@ -1,4 +1,4 @@
-"""Counts the instructions of one node for a task, a write and a read, and compares them with the recorded ones."""
+"""Counts the instructions of a node for a task, a write and a read, and compares them with the recorded ones."""
 
 import re
 import shutil
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from checks import expect
 from client import HOST, Client
-from cluster import Tenure, environment, spawn
+from cluster import NODES, Tenure, environment, spawn
 
 RECORDED = Path(__file__).parents[2] / "docs/reference/performance.md"
 BATCH = 200
@@ -20,30 +20,44 @@ KEYS = 1000
 VALUE = b'"' + b"x" * 253 + b'"'
 
 
-class CountedNode(Tenure):
-    """One node under callgrind. That is about fifty times slower, so it has long timers."""
+class CountedNodes(Tenure):
+    """Nodes under callgrind. That is about fifty times slower, so they have long timers."""
 
-    size = 1
     dumps = 0
 
+    def __init__(self, binary: Path, size: int) -> None:
+        self.size = size
+        super().__init__(binary)
+
     def start(self, index: int, stack: ExitStack) -> subprocess.Popen[bytes]:
-        callgrind = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={self.folder}/dump"]
-        node = [str(self.binary), *self.arguments(index, self.folder / "data"), "--profile=wan", f"--slots={BATCH}"]
-        return spawn(callgrind + node, self.folder / "node.log", stack)
+        callgrind = ["valgrind", "--tool=callgrind", f"--callgrind-out-file={self.folder}/dump.%p"]
+        node = [str(self.binary), *self.arguments(index, self.folder / str(index)), "--profile=wan", f"--slots={BATCH}"]
+        return spawn(callgrind + node, self.folder / f"{index}.log", stack)
 
     def wait_for_newest_version(self) -> None:
-        run(str(self.binary), "status", "--exit-when-ready", f"--node={HOST}:{self.http_ports[0]}")
+        for port in self.http_ports:
+            run(str(self.binary), "status", "--exit-when-ready", f"--node={HOST}:{port}")
 
-    def instructions(self) -> int:
-        """Return the instructions of all threads since the last call."""
-        run("callgrind_control", "--dump", str(self.processes[0].pid))
+    def instructions(self) -> dict[int, int]:
+        """Return the instructions of all threads of each node since the last call, by its HTTP port."""
         self.dumps += 1
-        (total,) = re.findall(r"(?m)^totals: (\d+)", (self.folder / f"dump.{self.dumps}").read_text())
+        return {port: self.dump(process.pid) for port, process in zip(self.http_ports, self.processes, strict=True)}
+
+    def dump(self, pid: int) -> int:
+        run("callgrind_control", "--dump", str(pid))
+        (total,) = re.findall(r"(?m)^totals: (\d+)", (self.folder / f"dump.{pid}.{self.dumps}").read_text())
         return int(total)
 
 
 def add_options(parser: ArgumentParser) -> None:
     parser.add_argument("--max-ratio", type=float, default=1.05, help="most that a count may be of the recorded one")
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        choices=(1, NODES),
+        default=1,
+        help="with several, print the counts of the leader and the mean of its followers, and compare none",
+    )
 
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
@@ -56,17 +70,24 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         "a read": partial(visit_keys, "GET", None),
     }
     dearer = []
-    with CountedNode(options.binary) as node:
-        node.wait_for_newest_version()
-        run_tasks(2, BATCH, node.master())
-        node.instructions()
+    with CountedNodes(options.binary, options.nodes) as nodes:
+        nodes.wait_for_newest_version()
+        leader = nodes.master().connection.port
+        epoch = nodes.epoch(Client(leader))
+        run_tasks(2, BATCH, Client(leader))
+        nodes.instructions()
         for name, load in loads.items():
-            operations = load(Client(node.http_ports[0]))
-            each = node.instructions() // operations
+            operations = load(Client(leader))
+            counts = nodes.instructions()
+            each = counts.pop(leader) // operations
+            if counts:
+                yield {"operation": name, "leader": each, "follower": sum(counts.values()) // len(counts) // operations}
+                continue
             ratio = each / recorded(name)
             yield {"operation": name, "instructions": each, "ratio_to_recorded": round(ratio, 3)}
             if ratio > options.max_ratio:
                 dearer.append(name)
+        expect("the epoch after the loads", nodes.epoch(Client(leader)), epoch)
     expect("the operations that cost more than recorded", dearer, [])
 
 
