@@ -434,6 +434,7 @@ impl Master {
     }
 
     fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
+        // Before an expiry, even the results that have no room are proposed.
         if !self.has_noted() && !self.is_expiry_due(now) {
             return;
         }

@@ -164,6 +164,7 @@ impl State {
     }
 
     fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        // Writes of keys are frequent, and need none of the sums below.
         if matches!(operation, Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_)) {
             return self.change_keys(operation, changes);
         }

@@ -97,6 +97,8 @@ impl Attempts {
         }
         if is_large(&ended.outcome) {
             self.large.insert(fence);
+        } else {
+            self.large.remove(&fence);
         }
         self.ended.insert(fence, ended);
     }

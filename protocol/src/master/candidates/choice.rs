@@ -83,6 +83,7 @@ impl<'a> Choice<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
+        // A worker that was just put back with its present standing needs no second check.
         let mut admitted = None;
         loop {
             self.read_index(candidates);

@@ -63,6 +63,7 @@ impl Queues {
         let id = task.id();
         match (task.grant(), task.end()) {
             (Some(grant), _) => {
+                // `entry` searches the map several times, so only a new session uses it.
                 match self.granted.get_mut(&grant.session) {
                     Some(tasks) => tasks.insert(id),
                     None => self.granted.entry(grant.session).or_default().insert(id),
