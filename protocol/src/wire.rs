@@ -14,6 +14,8 @@
 //! * A byte string must be [`bytes::Bytes`] or use `serde_bytes`. A plain `Vec<u8>` is encoded byte by byte, which was
 //!   measured to be twenty times slower.
 
+use bincode::enc::write::Writer;
+use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -53,10 +55,27 @@ pub fn encode<T: Serialize>(value: &T, limit: usize) -> Result<Vec<u8>, WireErro
 ///
 /// As [`encode`]. The end of the buffer is then of no use.
 pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>, limit: usize) -> Result<usize, WireError> {
+    let start = out.len();
     out.push(FORMAT);
-    let len = 1 + bincode::serde::encode_into_std_write(value, out, bincode::config::standard())
+    bincode::serde::encode_into_writer(value, Appender(out), bincode::config::standard())
         .map_err(|error| WireError::Malformed(error.to_string()))?;
+    let len = out.len() - start;
     if len > limit { Err(WireError::TooLong { len, limit }) } else { Ok(len) }
+}
+
+/// Appends encoded bytes to a buffer.
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl Writer for Appender<'_> {
+    // Most calls write one byte. Inlined, they need no copy.
+    #[inline(always)]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
 }
 
 /// Returns the length of the encoding of plain data.
