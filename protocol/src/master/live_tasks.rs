@@ -38,7 +38,7 @@ use crate::version::Version;
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LiveTasks {
-    items: BTreeMap<TaskId, Item>,
+    items: BTreeMap<TaskId, Box<Item>>,
     ready: BTreeMap<Demand, BTreeSet<Rank>>,
     /// The demands of the ready hooks.
     hooks: BTreeSet<Demand>,
@@ -229,9 +229,9 @@ impl LiveTasks {
             self.suspects.insert(id);
         }
         if let Some(grant) = task.assigned {
-            self.items.insert(id, Item { task, stage: Stage::Granted(grant, DispatchState::Earlier) });
+            self.items.insert(id, Box::new(Item { task, stage: Stage::Granted(grant, DispatchState::Earlier) }));
         } else {
-            self.items.insert(id, Item { task, stage: Stage::Ready(Care::Nothing) });
+            self.items.insert(id, Box::new(Item { task, stage: Stage::Ready(Care::Nothing) }));
             self.queue(id, not_before, now);
         }
     }
@@ -280,7 +280,7 @@ impl LiveTasks {
         self.unread.forget(id);
         self.free(id);
         self.unqueue(id);
-        self.items.insert(id, Item { task, stage: Stage::Granted(grant, DispatchState::Never) });
+        self.items.insert(id, Box::new(Item { task, stage: Stage::Granted(grant, DispatchState::Never) }));
     }
 
     /// Removes the reason why a task without an attempt must not be placed.
@@ -292,7 +292,7 @@ impl LiveTasks {
 
     /// Records what the worker can know of a grant.
     pub(super) fn set_dispatch(&mut self, id: TaskId, dispatch: DispatchState) {
-        if let Some(Item { stage: Stage::Granted(_, known), .. }) = self.items.get_mut(&id) {
+        if let Some(Item { stage: Stage::Granted(_, known), .. }) = self.items.get_mut(&id).map(Box::as_mut) {
             *known = dispatch;
         }
     }
@@ -395,7 +395,7 @@ impl LiveTasks {
 
     /// Returns a task, if it has had an attempt and has not ended.
     pub(super) fn item(&self, id: TaskId) -> Option<&Item> {
-        self.items.get(&id)
+        self.items.get(&id).map(Box::as_ref)
     }
 
     /// Returns the demand that a pending task has, or will have when it becomes ready.
@@ -406,7 +406,7 @@ impl LiveTasks {
 
     /// Returns the wish of a ready task with this need.
     pub(super) fn wish_of<'a>(&'a self, id: TaskId, need: &'a Need) -> Wish<'a> {
-        let Some(Item { task, stage: Stage::Ready(care) }) = self.items.get(&id) else { return Wish::plain(need) };
+        let Some(Item { task, stage: Stage::Ready(care) }) = self.item(id) else { return Wish::plain(need) };
         self.ready.get_key_value(&Demand::of(task, *care)).map_or(Wish::plain(need), |(demand, _)| demand.wish())
     }
 
@@ -419,7 +419,7 @@ impl LiveTasks {
     }
 
     fn care(&self, id: TaskId, now: ClusterTime) -> Option<Care> {
-        match self.items.get(&id)? {
+        match self.item(id)? {
             Item { stage: Stage::Ready(care), .. } => Some(*care),
             Item { task, .. } => self.due_at(id).map(|due| Care::of(task.setbacks.as_deref(), due, due.max(now))),
         }
@@ -437,7 +437,7 @@ impl LiveTasks {
 
     /// Returns a task and its grant, if it has one.
     pub(super) fn granted(&self, id: TaskId) -> Option<(&LiveTask, Assigned, DispatchState)> {
-        match self.items.get(&id)? {
+        match self.item(id)? {
             Item { task, stage: Stage::Granted(grant, dispatch) } => Some((task, *grant, *dispatch)),
             _ => None,
         }
