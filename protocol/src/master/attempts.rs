@@ -159,9 +159,9 @@ impl Master {
     /// Dispatches a granted attempt if its worker is welcome. Otherwise, the attempt is dispatched after the welcome.
     pub(super) fn dispatch(&mut self, task: TaskId, effects: &mut Effects) {
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
-        let can_hear = self.workers.get(&grant.node).is_some_and(|worker| worker.can_hear_of(grant.session));
+        let Some(worker) = self.workers.get(&grant.node).filter(|it| it.can_hear_of(grant.session)) else { return };
         let is_over = self.releases.get(&(task, grant.fence)).is_some();
-        if !can_hear || is_over || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
+        if is_over || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
             return;
         }
         let spec = &record.spec;
@@ -175,7 +175,7 @@ impl Master {
             timeout: spec.timeout,
             once_key: spec.once_key.clone(),
         };
-        let message = match compat::dispatched(record, &self.workers[&grant.node].offer) {
+        let message = match compat::dispatched(record, &worker.offer) {
             options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: given },
             options => ToWorker::DispatchWith { epoch: self.epoch, grant: given, options },
         };
@@ -222,9 +222,13 @@ impl Master {
     /// Ends the grant of a task. Its slot becomes free, and a worker that may still run the attempt is told to stop.
     pub(super) fn end_grant(&mut self, task: TaskId, effects: &mut Effects) {
         self.live_tasks.members.finishing.remove(&task);
-        self.unreserve(task);
-        let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
-        self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
+        let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else {
+            self.unreserve(task);
+            return;
+        };
+        if !self.due.is_empty() {
+            self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
+        }
         if let Some(worker) = self.workers.get_mut(&grant.node) {
             let may_run =
                 self.stopping.contains_key(&grant.fence) && worker.ledger.stage(grant.fence) != Some(Stage::Finishing);
