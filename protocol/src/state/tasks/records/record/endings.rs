@@ -66,9 +66,12 @@ impl State {
 impl Tasks {
     /// Collects the end of a task that is about to get this state, if the state is final.
     pub(in crate::state::tasks) fn collect_ending(&mut self, id: TaskId, state: &TaskState) {
-        if self.endings.0.is_some() && state.is_final() {
-            let collected = self.records.get(&id).map(|stored| self.ending_of(&stored.record(), state));
-            self.endings.0.get_or_insert_default().extend(collected);
+        if self.endings.0.is_some()
+            && state.is_final()
+            && let Some(stored) = self.records.get(&id)
+        {
+            let collected = self.ending_of(&stored.record(), state);
+            self.endings.0.get_or_insert_default().push(collected);
         }
     }
 
