@@ -98,7 +98,7 @@ impl Tasks {
         record.note(since, number, HistoryEvent::Assigned(node));
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
-        let assigned = self.live_record(attempt.task)?.for_master(&self.runners);
+        let assigned = self.records[&attempt.task].record().for_master(&self.runners);
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
         Ok(())
     }
