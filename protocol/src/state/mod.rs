@@ -585,6 +585,7 @@ impl Step<'_> {
 }
 
 /// Returns the earliest of these times. Each command needs it, and a chain of iterators is much slower.
+#[inline]
 fn earliest<const N: usize>(times: [Option<ClusterTime>; N]) -> Option<ClusterTime> {
     times.iter().flatten().copied().min()
 }
