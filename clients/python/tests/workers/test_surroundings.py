@@ -14,7 +14,7 @@ from pathlib import Path
 from real_cluster import TESTS, RealCluster, is_alive
 
 import tenure
-from tenure._worker.cores import quotas
+from tenure._processes.cores import quotas
 
 IMPORT = f"import sys, tenure; sys.path.append({str(TESTS)!r}); import jobs; from workers import shop\n"
 

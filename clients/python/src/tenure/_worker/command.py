@@ -13,10 +13,10 @@ from typing import Any
 from .._base.text import printable
 from .._forms.resources import memory_of
 from .._http import Transport
+from .._processes.cores import cores
 from .._processes.lifeline import reap_orphans
 from ..client import Client
 from ..errors import TenureError
-from .cores import cores
 from .offer import offer_of
 from .pool import WRITING
 from .reports import Notes
