@@ -14,11 +14,12 @@ from concurrent.futures import Future, InvalidStateError
 from concurrent.futures._base import PENDING, RUNNING
 from contextlib import suppress
 from typing import Any
+from urllib.parse import quote
 
 from ._base.text import printable
 from ._fork import PerProcess
 from ._forms.fields import result_of
-from ._http import Hangup, HungUp, Transport, escape
+from ._http import Hangup, HungUp, Transport
 from ._http.polling import PATIENCE
 from .errors import Conflict, TaskFailed, Unavailable
 
@@ -143,7 +144,7 @@ class _Watcher:
     def _look(self, ids: list[str], wait: float, request: Hangup) -> dict[str, Any]:
         """Return the last view, or an error, of each of these tasks that has ended."""
         try:
-            path = f"/v1/tasks?ended={','.join(map(escape, ids))}&wait={int(wait * 1000)}ms"
+            path = f"/v1/tasks?ended={quote(','.join(ids), safe=',')}&wait={int(wait * 1000)}ms"
             page = self.http.send("GET", path, wait=wait, timeout=30.0, hangup=request).json()
             gone = {id: TaskFailed(f"{id}: its record has expired", task=id, state="lost") for id in page["missing"]}
             return {**gone, **{view["id"]: view for view in page["tasks"]}}

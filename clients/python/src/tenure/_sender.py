@@ -43,7 +43,8 @@ class TaskFuture(OwnFuture[T]):
         self._is_unwanted = False
         # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
         self._wait = Wait()
-        self.add_done_callback(self._wait.end)
+        if self._wait.is_reported:
+            self.add_done_callback(self._wait.end)
 
     def cancel(self) -> bool:
         if not self.done() and not super().running():
@@ -134,11 +135,12 @@ class Sender:
         with self._changed:
             if self._is_closed:
                 raise RuntimeError(CLOSED)
-            self.start()
+            if not self._new:  # Otherwise the thread is awake.
+                self.start()
+                self._changed.notify_all()
             future: TaskFuture[Any] = TaskFuture(self)
             self._new.append((future, new))
             self._open[future] = None
-            self._changed.notify_all()
         return future
 
     def withdraw(self, futures: Iterable[TaskFuture[Any]], *, wait: bool = False) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import uuid
+import os
 import warnings
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
@@ -37,7 +37,7 @@ def describe(
         hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
     if way == "task":
         # A token may allow only names with a certain beginning, which the kind has.
-        new["once_key"] = f"{new['kind'][:400]}#auto-{uuid.uuid4().hex}"
+        new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
         own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
     fields = sent_fields({**merged(declared, own), "headers": {**headers, **new.get("headers", {})}})
