@@ -25,7 +25,9 @@ def headers_for(kind: str, names: Names) -> dict[str, str]:
 
 def names_in(headers: Mapping[str, str], kind: str) -> Names:
     """Return the names in the headers of a task of this kind."""
-    owner, _, listed = headers.get(HEADER, "").removesuffix(")").rpartition("(")
+    if HEADER not in headers:
+        return {}
+    owner, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
     return {place: name for place, name in enumerate(listed.split(", ")) if owner == kind and name != UNNAMED}
 
 

@@ -5,7 +5,14 @@ from __future__ import annotations
 import inspect
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, TypeVar
@@ -100,8 +107,10 @@ def tell_aborted(attempt: Attempt, error: TaskFailed) -> None:
     _tell(ABORT_HOOKS, attempt.task, attempt, error)
 
 
-def around(attempt: Attempt) -> ExitStack:
+def around(attempt: Attempt) -> AbstractContextManager[object]:
     """Enter the hooks for a function that runs in this thread, and return the context manager that leaves them."""
+    if not ATTEMPT_HOOKS:
+        return nullcontext()
     with ExitStack() as stack:
         for manager, is_async in tuple(ATTEMPT_HOOKS.values()):
             if not is_async:
