@@ -108,20 +108,20 @@ class _ProcessRunner(Runner):
         if loop is not None:
             loop.loop.call_soon_threadsafe(self.channel.send, Alive(list(jobs)))
 
-    def end(self, outcomes: list[Outcome]) -> None:
+    def end(self, outcome: Outcome) -> None:
         if self._has_gpus and (mark := self._setup.mark):
             _mark_new_programs(mark)
             if any(marked(mark + 1)):
-                threading.Thread(target=self._leave, args=(outcomes,), name="tenure-leave", daemon=True).start()
+                threading.Thread(target=self._leave, args=(outcome,), name="tenure-leave", daemon=True).start()
                 return
-        self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), *outcomes)
+        self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
 
-    def _leave(self, outcomes: list[Outcome]) -> None:
+    def _leave(self, outcome: Outcome) -> None:
         """Send the last outcome, and limit the exit that the supervisor then orders, which may wait for the programs.
 
         They are killed only after this process. A pool would replace its workers, or wait for their locks.
         """
-        self.channel.send(Leftovers(), *outcomes)
+        self.channel.send(Leftovers(), outcome)
         time.sleep(LEAVE_TIME)
         os.kill(os.getpid(), signal.SIGKILL)
 

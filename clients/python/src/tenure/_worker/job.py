@@ -121,13 +121,6 @@ class Job:
         assert ending is not None
         return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
-    def must_await_work(self) -> bool:
-        """Return true if the outcome must wait for the work that the function has started."""
-        ending = self.state.ending
-        # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
-        is_cut_off = ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
-        return self.attempt.stopped.is_set() or self.state.steps.are_active or is_cut_off
-
     def _until_suspended(self) -> Settling:
         """Return a context manager within the hooks. They get the error of a step, and no error for a suspension."""
         return Settling(self.attempt, absorbs=Suspended)

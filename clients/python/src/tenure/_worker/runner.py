@@ -17,6 +17,7 @@ from concurrent.futures import Future
 from contextvars import Context, copy_context
 from dataclasses import dataclass
 from functools import partial
+from queue import SimpleQueue
 from types import ModuleType
 from typing import Any
 
@@ -40,7 +41,6 @@ from ..steps._coroutines import in_thread
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
 from .context import await_hook, copy_for_attempt
-from .executor import JobExecutor
 from .job import Job
 from .loop import LoopThread
 from .messages import (
@@ -98,7 +98,11 @@ class Runner:
         self._django: ModuleType | None = None
         #: The threads that call the hooks for aborted tasks.
         self._telling: list[threading.Thread] = []
-        self._executor = JobExecutor(self._call, self._finish)
+        #: The queues of the threads without a job. The last one gets the next job.
+        self._idle: list[SimpleQueue[Job | None]] = []
+        self._first: SimpleQueue[Job | None] = SimpleQueue()
+        self._is_first_idle = True
+        self._is_ending = False
 
     def run(self) -> None:
         """Call the hooks, and then run attempts until the supervisor says that none follow."""
@@ -112,7 +116,7 @@ class Runner:
                 RUNNERS[self] = self.owns_process
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
-                self._executor.run()
+                self._work(self._first)
         finally:
             for thread in self._telling:
                 thread.join()
@@ -145,9 +149,9 @@ class Runner:
         elif isinstance(message, Answer):
             self._uplink.resolve(message)
 
-    def end(self, outcomes: list[Outcome]) -> None:
-        """Tell the supervisor that functions have ended."""
-        self.channel.send(*outcomes)
+    def end(self, outcome: Outcome) -> None:
+        """Tell the supervisor that a function has ended."""
+        self.channel.send(outcome)
 
     def _call_start_hooks(self) -> str | None:
         """Call the hooks, and return the reason if the child cannot start."""
@@ -193,22 +197,41 @@ class Runner:
                 if isinstance(message, Aborted):
                     self._tell_aborted(message)
         finally:
-            self._executor.close()
+            self._is_ending = True
             self._uplink.end_requests()
+            for queue in (self._first, *self._idle):
+                queue.put(None)
 
     def _start(self, start: Start) -> None:
         job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
         if reason := green.obstacle():  # An earlier task has imported the library.
             self.channel.send(Broken(reason))
-            self._finish([Failed(start.fence, reason)])
+            self._finish(Failed(start.fence, reason))
         elif start.gpu_ids and (holders := self._holders_of_gpus(job)):
             threading.Thread(
                 target=self._work_after, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
             ).start()
         elif job.function is not None and job.function._is_async:
             self._event_loop().call_soon_threadsafe(self._start_async, job, context=copy_for_attempt(self._context))
+        elif self._is_first_idle:
+            self._is_first_idle = False
+            self._first.put(job)
+        elif self._idle:
+            self._idle.pop().put(job)
         else:
-            self._executor.add(job)
+            queue: SimpleQueue[Job | None] = SimpleQueue()
+            queue.put(job)
+            threading.Thread(target=self._work, args=(queue,), name="tenure-task", daemon=threads.DAEMON).start()
+
+    def _work(self, queue: SimpleQueue[Job | None]) -> None:
+        while not self._is_ending and (job := queue.get()) is not None:
+            outcome = self._call(job)
+            # The next attempt may come as soon as the supervisor knows of this end.
+            if queue is self._first:
+                self._is_first_idle = True
+            else:
+                self._idle.append(queue)
+            self._finish(outcome)
 
     def _call(self, job: Job) -> Outcome:
         return copy_for_attempt(self._context).run(job.call, self._event_loop)
@@ -222,9 +245,9 @@ class Runner:
         job.attempt.log("waits for its GPUs, which the function of a stopped attempt still holds")
         while not job.attempt.stopped.wait(WORK_PAUSE):
             if not any(fence in self.jobs for fence in holders):
-                self._finish([self._call(job)])
+                self._finish(self._call(job))
                 return
-        self._finish([job.failed(Stopped())])
+        self._finish(job.failed(Stopped()))
 
     def _start_async(self, job: Job) -> None:
         running = job.spawn(job.call_async(), partial(self._finish_async, job))
@@ -245,34 +268,34 @@ class Runner:
 
     def _finish_async(self, job: Job, running: asyncio.Future[Outcome]) -> None:
         # A coroutine that is cancelled before its first step has no outcome.
-        self._finish([job.failed(Stopped()) if running.cancelled() else running.result()])
+        self._finish(job.failed(Stopped()) if running.cancelled() else running.result())
         if self._awaiting.pop(job, False):
             self._lend_awaiting()
 
-    def _finish(self, outcomes: list[Outcome]) -> None:
-        ended = []
-        for outcome in outcomes:
-            if self.jobs[outcome.fence].must_await_work():
-                threading.Thread(target=self._await_work, args=(outcome,), name="tenure-stop", daemon=True).start()
-            else:
-                ended.append(outcome)
-        if ended:
-            self._report(ended)
+    def _finish(self, outcome: Outcome) -> None:
+        job = self.jobs[outcome.fence]
+        attempt, ending = job.attempt, job.state.ending
+        # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
+        may_run_on = (
+            job.state.steps.are_active or ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
+        )
+        if attempt.stopped.is_set() or may_run_on:
+            threading.Thread(target=self._await_work, args=(attempt, outcome), name="tenure-stop", daemon=True).start()
+        else:
+            self._report(outcome)
 
-    def _await_work(self, outcome: Outcome) -> None:
+    def _await_work(self, attempt: Attempt, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
-        attempt = self.jobs[outcome.fence].attempt
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
-        while (state_of(attempt).steps.are_active or not Work.of(attempt).has_ended()) and not self._executor.is_closed:
+        while (state_of(attempt).steps.are_active or not Work.of(attempt).has_ended()) and not self._is_ending:
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
             time.sleep(WORK_PAUSE)
-        self._report([outcome])
+        self._report(outcome)
 
-    def _report(self, outcomes: list[Outcome]) -> None:
-        for outcome in outcomes:
-            self.jobs.pop(outcome.fence).state.has_ended = True
-        self.end(outcomes)
+    def _report(self, outcome: Outcome) -> None:
+        self.jobs.pop(outcome.fence).state.has_ended = True
+        self.end(outcome)
 
     def _tell_aborted(self, aborted: Aborted) -> None:
         attempt = self._attempt(Start(*aborted.start), is_aborted=True)
