@@ -19,7 +19,10 @@ fn an_operator_sets_the_quota_and_removes_waiting_tasks() {
         assert!(err(&refused).contains(said), "{}", err(&refused));
     }
 
-    assert!(out(&ask(&cluster, &["quota", "--prefix", "photos/", "0"])).contains("prefix photos/"));
+    for (size, limit) in [("1MiB", " 1.0 MiB"), ("20KiB", " 20.0 KiB"), ("0", " 0 B")] {
+        let shown = out(&ask(&cluster, &["quota", "--prefix", "photos/", size]));
+        assert!(shown.contains("prefix photos/") && shown.ends_with(limit), "{shown}");
+    }
     assert_eq!(ask(&cluster, &["kv", "put", "photos/a", "1"]).status.code(), Some(6));
     assert!(!out(&ask(&cluster, &["quota", "--prefix", "photos/", "--clear"])).contains("photos/"));
     assert!(ask(&cluster, &["kv", "put", "photos/a", "1"]).status.success());

@@ -48,12 +48,21 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
                 rows.push(row("steps of tasks", quota.steps_bytes, quota.steps_max_bytes));
             }
             for one in quota.prefixes.iter().filter(is_wanted) {
-                rows.push(row(&format!("prefix {}", one.prefix), one.taken_bytes, one.quota_bytes));
+                rows.push(vec![format!("prefix {}", one.prefix), size(one.taken_bytes), size(one.quota_bytes)]);
             }
             output.table(&["DATA", "TAKEN", "LIMIT"], &rows);
         }
     }
     Ok(Exit::OK)
+}
+
+/// Returns a size in a unit that fits it. Unlike the cluster, a prefix can have a very small quota.
+fn size(bytes: u64) -> String {
+    match bytes {
+        0..1024 => format!("{bytes} B"),
+        1024..1_048_576 => format!("{:.1} KiB", bytes as f64 / 1024.0),
+        _ => mib(bytes),
+    }
 }
 
 fn mib(bytes: u64) -> String {
