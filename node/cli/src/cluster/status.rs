@@ -234,7 +234,7 @@ fn lines(
         line(
             "tasks",
             format!(
-                "{} waiting  {} running  {} done  {} failed  {cancelled} cancelled  ({} late results refused)",
+                "{} waiting  {} running  {} done  {} failed or lost  {cancelled} cancelled  ({} late results refused)",
                 tasks.pending, tasks.assigned, tasks.done, tasks.failed, tasks.results_refused
             ),
         );

@@ -208,7 +208,7 @@ impl View {
                 String::new()
             };
             let (waiting, running, failed) = (tasks.pending, tasks.assigned, tasks.failed);
-            lines.push(format!("tasks  {waiting} waiting  {running} running{many}  {failed} failed{rate}"));
+            lines.push(format!("tasks  {waiting} waiting  {running} running{many}  {failed} failed or lost{rate}"));
         }
         lines.extend(fleet::summary(&self.snapshot.members).map(|summary| format!("nodes  {summary}")));
         lines.extend(status.waits_for.as_ref().map(|wait| output.paint(Paint::Bad, &wait.why)));

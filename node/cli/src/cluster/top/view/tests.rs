@@ -79,7 +79,7 @@ fn everything_is_on_one_page() {
     let text = view.lines(None, &output()).join("\n");
     for part in [
         "photos  master * n2  epoch 3 for 3m20s  from n1 at a:1",
-        "tasks  9 waiting  3 running  0 failed",
+        "tasks  9 waiting  3 running  0 failed or lost",
         "n2    master  o alive        2/4      #####----- 50%",
         "render  open   7        0        0",
         "ceph        2/2      0        7",
