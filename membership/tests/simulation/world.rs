@@ -337,7 +337,7 @@ impl World {
     fn send(&mut self, from: usize, to: SocketAddr, bytes: Vec<u8>) {
         self.bytes += bytes.len() as u64;
         self.datagrams += 1;
-        assert!(bytes.len() <= 1352, "a datagram of {} bytes leaves no room for its seal", bytes.len());
+        assert!(bytes.len() <= 1184, "a datagram of {} bytes leaves no room for its seal", bytes.len());
         if self.rng.random_bool(self.loss) {
             return;
         }
