@@ -136,6 +136,7 @@ pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, Rea
 /// * Clients reach the `pub` functions. Only actors and timers reach those with `#[internal]`.
 /// * A method takes `&self`, and may be `async`. It may take references to the state and the [`Turn`](actor::Turn), and
 ///   an `#[answer]` from [`Pending::then`](actor::Pending::then). Its other parameters are the arguments.
+/// * An argument travels as JSON under its name, without a leading `_`. It takes `#[serde(..)]`.
 /// * It returns a reply, or a `Result`. The error is a rejection of your own type, an [`ActorError`](actor::ActorError),
 ///   or a [`MethodError`](actor::MethodError) for both.
 ///

@@ -15,6 +15,15 @@ use crate::error::{Error, TaskEnd};
 use crate::handler::task::{TaskHandler, decode};
 
 /// A message or task of a turn of the actor `A`, whose answer is an `X`. If this is dropped, no answer is delivered.
+///
+/// The answer can have these errors:
+///
+/// * `Error::Actor`: the last try of the message has failed, or its actor was removed. It becomes no dead letter.
+/// * `Error::Task`: the task has ended without a result, or its once key belongs to another kind.
+/// * `Error::TooLarge`: the task is done, but its result has more than 128 KiB.
+/// * `Error::Quota`: the same for more than 4 KiB, in a cluster that exceeds its quota by an eighth.
+/// * `Error::Codec`: the reply or result has another type.
+/// * `Error::NotFound`: a once key has led to a task whose record is removed.
 pub struct Pending<'t, A, X> {
     effects: &'t mut Effects,
     types: PhantomData<fn(A) -> X>,

@@ -19,6 +19,7 @@ pub struct PollTasks {
     pub wait_ms: Option<u64>,
     /// The fences of all attempts that the worker has. Others that it has got before end, unless this request repeats the
     /// one that has got them, with the same `Idempotency-Key`.
+    /// Without that header, a poll gets nothing while this names an attempt that was just reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Vec<u64>>,
     /// The fences of those attempts that wait. They take no slot meanwhile.
@@ -100,7 +101,7 @@ pub struct PolledTask {
     pub planned_at: Option<String>,
     /// True if the task ends as lost when this attempt is handed back.
     pub at_most_once: bool,
-    /// The time limit for the attempt. 0 means no limit.
+    /// The time limit for the attempt, counted from this poll. 0 means no limit.
     pub timeout_ms: u64,
     /// The time for which the attempt may go on after the end of the lease, while the worker tries to resume.
     #[serde(skip_serializing_if = "Option::is_none")]

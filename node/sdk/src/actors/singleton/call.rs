@@ -18,6 +18,7 @@ impl Client {
     ///
     /// [`Error::Actor`] with `Failed` if the singleton has panicked, has failed or has dropped the call, and with `Refused`
     /// if its reply is too large. [`Error::NoReply`] if its node has ended; see [`Error`].
+    /// With [`Error::NoHost`] or [`Error::TooLarge`], the call was not sent.
     pub async fn call_singleton<M: Message, R>(
         &self,
         name: &str,

@@ -31,6 +31,7 @@ impl Client {
     ///
     /// The reference is a local actor, which all clones of this client share. Stopping it does not stop the singleton.
     /// Its `drain_and_wait` returns when all its messages are sent.
+    /// While the mailbox in the log is full, it buffers further messages without a limit.
     ///
     /// # Errors
     ///
