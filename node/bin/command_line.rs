@@ -132,13 +132,16 @@ pub(crate) enum Verb {
     ///
     /// If the command succeeds, its stdout is stored under the name, with the effects that it has written to
     /// TENURE_EFFECTS. Later attempts print that stdout, and neither run the command nor read stdin. If the command fails,
-    /// its exit code is passed on. Later attempts run it again, unless a successful step has followed it.
+    /// its exit code is passed on. Later attempts run it again, except with --keep-failure. A command that was stopped by
+    /// a signal to this program counts as failed, even if it exits with 0.
     ///
     /// An attempt may die before the step is stored, so the command may run twice. It finds a text in TENURE_STEP_KEY that
     /// is the same in each run.
     ///
     /// A stdout above 256 KiB cannot be stored. The step then fails in this attempt and in all later ones, and does not run
     /// again.
+    ///
+    /// Steps with different names may run side by side, but not inside each other.
     Step(steps::script::Args),
     /// Say why a task waits, and why it ran more than once
     Explain {

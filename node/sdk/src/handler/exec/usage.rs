@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 /// The processor time and the memory of a command with all its programs. It is the field `usage` of the task's output.
 ///
+/// Only the command's own pages count, each once: no page cache, swap or memory of GPUs. A file counts only in a tmpfs,
+/// if it is newer than the command and mapped for writing. A program that has called `setsid` counts while its parent
+/// runs, or if the task has resources.
+///
 /// ```
 /// use std::time::Duration;
 /// use tenure::builtin::exec::Usage;

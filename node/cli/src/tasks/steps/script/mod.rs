@@ -46,7 +46,7 @@ pub struct Args {
     /// Run this shell command as an `exec` task if the task ends without a result; it gets the same TENURE_STEP_KEY
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     undo: Option<String>,
-    /// Run that command only on nodes with this label; repeat the flag for further labels
+    /// Run that command only on nodes with this label, in place of those of the task; repeat the flag for further labels
     #[arg(long, requires = "undo", value_parser = parse::label, value_name = "KEY=VALUE")]
     undo_needs: Vec<(String, String)>,
     /// If the command fails, store its exit code and stdout, so that later attempts get the same failure
