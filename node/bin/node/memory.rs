@@ -2,6 +2,9 @@
 //!
 //! mimalloc returns memory only while the program allocates or frees. A node that held much and then rests could stay
 //! large. So a thread asks the allocator to return what it does not use. It does so rarely if that has no effect.
+//!
+//! mimalloc saves processor time, and makes an idle node 2 MiB larger. That becomes about 20 MiB if transparent huge
+//! pages are set to `always`, or if the build lacks `.cargo/config.toml`.
 
 use std::time::Duration;
 

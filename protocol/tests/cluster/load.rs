@@ -1,5 +1,11 @@
 //! Loads that last: slow disks, nodes that rarely get the processor, and more tasks than the workers take.
 //!
+//! | load | drawn | checked |
+//! |---|---|---|
+//! | slow disks | one, several or all, with syncs of up to five election timeouts | without another fault, no new epoch begins (E8), and one slow disk delays no write (R9a) |
+//! | starved nodes | one, several or all | all invariants |
+//! | backlog | up to 3,000 tasks that no worker serves, purges, small quotas | a purge removes exactly the tasks that it names; a full cluster refuses only tasks |
+//!
 //! # Invariants
 //!
 //! * A generator of their own draws the loads. So seeds without a load have the run that their other settings give.

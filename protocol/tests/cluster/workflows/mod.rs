@@ -3,6 +3,9 @@
 //! Nodes run `handlers` that follow `programs`, and every process has `callers` that submit, signal, cancel and replay.
 //! A second implementation (`model`) follows the log, and `laws` compares the state with it. `bare` checks the same
 //! laws in scripts without nodes.
+//!
+//! Only scripts have the runs of a schedule (W13), a restore (W15), unread signals (W21), new inputs and reopened steps
+//! (W22), and the replay of an undo task. Waits until a date and full clusters have tests on one state.
 
 mod bare;
 mod callers;
