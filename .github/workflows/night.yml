@@ -25,5 +25,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: cargo build --locked && packaging/test-binary target/debug/tenure
+      # A test of certificates needs OpenSSL 3.
+      - run: brew install openssl@3 && echo "$(brew --prefix openssl@3)/bin" >>"$GITHUB_PATH"
       # The excluded crates have tests that need Linux.
       - run: cargo test --locked --no-fail-fast --workspace --exclude tenure --exclude tenure-actors --exclude tenure-sdk

@@ -208,6 +208,7 @@ fn signing(KeyFiles { certificate, key }: &KeyFiles) -> Result<Arc<CertifiedKey>
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
     use std::process::{Command, Stdio};
 
     use super::*;
@@ -215,6 +216,13 @@ mod tests {
     /// The client is OpenSSL, because our library would not use a weak key.
     #[tokio::test]
     async fn the_refusal_of_a_certificate_names_its_flaw() {
+        // Neither LibreSSL nor an earlier OpenSSL has `req -CA`.
+        let version = Command::new("openssl").arg("version").output().map(|output| output.stdout).unwrap_or_default();
+        if !version.starts_with(b"OpenSSL ") || version.starts_with(b"OpenSSL 1.") {
+            // The test harness would hide `eprintln!`.
+            io::stderr().write_all(b"left out: the flaws of certificates: `openssl` 3 is needed\n").unwrap();
+            return;
+        }
         let folder = tempfile::tempdir().unwrap();
         let openssl = |args: String| {
             let mut command = Command::new("openssl");
