@@ -121,7 +121,10 @@ class Attempt(StepMethods):
 
     @property
     def number(self) -> int:
-        """The number of the attempt within its task, from 1. With steps, it is one more than :attr:`repeats`."""
+        """The number of the attempt within its task, from 1. With steps, it is one more than :attr:`repeats`.
+
+        Without steps, it also counts attempts that went back before they began.
+        """
         return self.repeats + 1 if self._state.assignment.is_in_workflow else int(self.attempt.rpartition("#")[2])
 
     @property

@@ -263,6 +263,8 @@ def on_process_start(hook: Hook) -> Hook:
     """Mark a function, also an ``async`` one, that each process of a worker calls before its first task.
 
     It can open connections and load models. If it fails, the process takes no tasks.
+
+    Each attempt begins with a copy of the context variables that it has set. All slots share the objects in them.
     """
     START_HOOKS.append(hook)
     return hook

@@ -32,6 +32,9 @@ class Worker:
     ``tenure.current().gpu_ids``.
 
     ``note`` gets lines about the worker and about failures.
+
+    Without ``processes``, the worker captures no output and kills no programs. It then works with gevent, if the
+    patches precede the import of this package.
     """
 
     def __init__(

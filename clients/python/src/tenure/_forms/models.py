@@ -1,4 +1,8 @@
-"""The parts in which a model of pydantic 2 travels. Only the application imports that package."""
+"""The parts in which a model of pydantic 2 travels. Only the application imports that package.
+
+A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. If that
+would change the field, as it does a ``SecretStr``, the application must register its type.
+"""
 
 from __future__ import annotations
 

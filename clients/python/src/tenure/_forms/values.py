@@ -5,6 +5,8 @@ such a value, tuples, enums and the keys of dictionaries keep their types, too.
 
 A text from the network never imports a module and never calls a function that it names. It can only name a registered
 type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already.
+
+The constructor of a dataclass does not run again, and fields that the sender lacks get their defaults.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ Their mark is a number in the soft limit of file locks, which the kernel passes 
 the mark N has N + 1 during an attempt with GPUs. That tells the attempt's programs from those of imports and hooks.
 
 This file is also the program of the janitor, so it imports nothing from the package.
+
+The mark needs an unlimited hard limit. ``su`` and ``sudo`` reset it, and the programs of a service such as Docker never
+have it.
 """
 
 from __future__ import annotations

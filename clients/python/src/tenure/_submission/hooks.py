@@ -62,6 +62,8 @@ def on_submitted(hook: SubmittedHook) -> SubmittedHook:
     """Mark a function that gets the :class:`Submission` and the id of each single task, once that is recorded.
 
     The task runs in any case, so an error of the function is only logged.
+
+    An :class:`tenure.Executor` calls it in its own thread, where it must not wait for a future.
     """
     _add(SUBMITTED_HOOKS, hook, "on_submitted")
     return hook

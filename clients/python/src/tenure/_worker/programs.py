@@ -1,4 +1,8 @@
-"""Adds the processes that an attempt starts or uses to its work."""
+"""Adds the processes that an attempt starts or uses to its work.
+
+On Linux, the programs of ``subprocess`` and their descendants are found by a variable in their environment. Without
+that mark, only the program itself is known, and its stop takes the end of the whole child.
+"""
 
 from __future__ import annotations
 

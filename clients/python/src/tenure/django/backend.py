@@ -91,7 +91,11 @@ class TenureBackend(_Base):
         return result
 
     def get_result(self, result_id: str) -> Any:
-        """Return the present state of a task. It exists from the commit until its record expires."""
+        """Return the present state of a task. It exists from the commit until its record expires.
+
+        ``errors`` and ``started_at`` cover about the last 15 attempts. After a time limit, a crash or a cancellation,
+        the class of the error is :class:`tenure.TaskFailed`. Replays and the runs of schedules have no result here.
+        """
         if configured().is_immediate:
             for result in _IMMEDIATE_RESULTS.copy():
                 if result.id == result_id:

@@ -75,7 +75,11 @@ class StepRunner:
     ) -> T: ...
 
     async def step_async(self, name: str, function: Any, /, *args: Any, undo: Any = None, **kwargs: Any) -> Any:  # type: ignore[misc]
-        """Do the same as :meth:`step` in an ``async`` function. A function without ``async`` runs in a thread."""
+        """Do the same as :meth:`step` in an ``async`` function. A function without ``async`` runs in a thread.
+
+        A cancelled step fails the attempt. So catch the failures of branches inside them, or use ``gather`` with
+        ``return_exceptions``. While several steps run, a thread needs the context of its step, as from ``to_thread``.
+        """
         return await self._workflow().step(name, function, args, kwargs, undo, self._step_options, is_async=True)
 
 

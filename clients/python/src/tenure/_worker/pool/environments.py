@@ -2,6 +2,9 @@
 
 Libraries read these variables when they are loaded, and keep a GPU until their process ends. So a process has the same
 variables for its whole life, and imports the application only after the earlier processes with its GPUs have ended.
+
+An idle one keeps its memory, which the offer does not count. One whose attempt with GPUs has left a program is
+replaced, and the attempt lasts until that program has ended.
 """
 
 from __future__ import annotations
