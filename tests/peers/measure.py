@@ -1,0 +1,73 @@
+"""The loads, which are the same for each tool."""
+
+import re
+import statistics
+import subprocess
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from checks import expect
+
+Figures = dict[str, float]
+
+VALUE = "v" * 256
+COMMAND_SLOTS = 6
+WORKER_PROCESSES = 2
+CALLERS = 8
+STEPS = 3
+
+TASKS = 3000
+WORKFLOWS = 600
+WARM_UP = 100
+ROUND_TRIPS = 50
+
+
+def seconds(run: Callable[[int], object], count: int) -> float:
+    began = time.perf_counter()
+    run(count)
+    return time.perf_counter() - began
+
+
+def rate(run: Callable[[int], object], count: int = TASKS) -> Figures:
+    """Measure a function that does the given number of operations."""
+    run(WARM_UP)
+    return {"per_s": count / seconds(run, count)}
+
+
+def round_trip(run: Callable[[int], object]) -> Figures:
+    return {"one_ms": 1000 * statistics.median(seconds(run, 1) for _ in range(ROUND_TRIPS))}
+
+
+def requests_per_s(method: str, url: str, body: str = "") -> float:
+    Path("request.lua").write_text(f"wrk.method, wrk.body = [[{method}]], [[{body}]]")
+    report = subprocess.check_output(["wrk", "-t1", "-c128", "-d4s", "--script=request.lua", url], text=True)
+    expect("the errors of wrk", re.findall(r"Non-2xx.*|Socket errors.*", report), [])
+    (per_s,) = re.findall(r"Requests/sec: +(\S+)", report)
+    return float(per_s)
+
+
+def lines(command_for: Callable[[int], list[str]]) -> Figures:
+    """Measure a program that runs a command for each line of its input. `command_for` gets the number of lines."""
+    return rate(lambda count: subprocess.run(command_for(count), input=b"line\n" * count, check=True))
+
+
+def tasks(echo_all: Callable[[list[int]], list[int]]) -> Figures:
+    """Measure a function that passes each number through a task."""
+
+    def run(count: int) -> None:
+        numbers = list(range(count))
+        expect("the results", echo_all(numbers), numbers)
+
+    return rate(run) | round_trip(run)
+
+
+def workflows(count_up: Callable[[int], int]) -> Figures:
+    """Measure a workflow in which each step adds 1 to a number."""
+
+    def run(start: int) -> None:
+        expect("the result", count_up(start), start + STEPS)
+
+    with ThreadPoolExecutor(CALLERS) as callers:
+        return rate(lambda count: list(callers.map(run, range(count))), WORKFLOWS) | round_trip(run)

@@ -1,0 +1,76 @@
+"""Three nodes of Tenure. The load `keys` needs `wrk`."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import measure
+import tenure
+from client import HOST
+from cluster import NODES
+from workflows import Workflows
+
+
+class Nodes(Workflows):
+    slots = measure.COMMAND_SLOTS // NODES
+
+
+@tenure.task
+def echo(number: int) -> int:
+    return number
+
+
+def increment(number: int) -> int:
+    return number + 1
+
+
+@tenure.task
+def count_up(number: int) -> int:
+    for step in range(measure.STEPS):
+        number = tenure.current().step(f"step-{step}", increment, number)
+    return number
+
+
+@contextmanager
+def ready_nodes() -> Iterator[Nodes]:
+    with Nodes(Path(os.environ["TENURE_BINARY"])) as nodes:
+        subprocess.check_call(nodes.command("status", "--exit-when-ready"))
+        yield nodes
+
+
+@contextmanager
+def client_with_workers(processes: int) -> Iterator[tenure.Client]:
+    with ready_nodes() as nodes:
+        os.environ["TENURE_NODES"] = ",".join(f"{HOST}:{port}" for port in nodes.http_ports)
+        for _ in range(processes):
+            subprocess.Popen([sys.executable, "-m", "tenure", "worker", __name__, "--quiet", "--slots=8"])
+        nodes.wait_for_kind("echo")
+        with tenure.Client() as client:
+            yield client
+
+
+def keys() -> measure.Figures:
+    with ready_nodes() as nodes:
+        url = f"http://{HOST}:{nodes.master().connection.port}/v1/kv/k"
+        return {
+            "writes_per_s": measure.requests_per_s("PUT", url, measure.VALUE),
+            "reads_per_s": measure.requests_per_s("GET", url),
+        }
+
+
+def commands() -> measure.Figures:
+    with ready_nodes() as nodes:
+        return measure.lines(lambda count: nodes.command("map", f"--job=lines-{count}", "--", "true"))
+
+
+def tasks() -> measure.Figures:
+    with client_with_workers(measure.WORKER_PROCESSES) as client, tenure.Executor(client=client) as executor:
+        return measure.tasks(lambda numbers: list(executor.map(echo, numbers)))
+
+
+def workflows() -> measure.Figures:
+    with client_with_workers(1) as client:
+        return measure.workflows(lambda start: client.submit(count_up, start).result())
