@@ -10,6 +10,7 @@ from .._base.text import json_text
 from .._forms.arguments import Parameters, is_from_code
 from .._forms.names import Names
 from .._forms.values import TAG, to_json
+from ..batch.hooks import Failure
 from ..tasks import Call
 from ._interfaces import interface_of
 from ._results import envelope_in
@@ -22,6 +23,9 @@ class Inputs(Parameters):
         super().__init__(lambda *args, **kwargs: None)
         self._task = task
 
+    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        return super().encode(args, kwargs) if envelope_in(args) else _as_call(args, kwargs)
+
     def decode(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
         args, kwargs = super().decode(payload, names)
         if envelope_in(args):
@@ -33,11 +37,14 @@ class Inputs(Parameters):
         return args, kwargs
 
     def _names_arguments(self, value: Any) -> bool:
-        """Return true for an object whose keys are all parameters, or that cannot be the only argument."""
-        if not isinstance(value, dict) or not value:
+        """Return true for an object that names a parameter, or that cannot be the only argument.
+
+        The failure for a hook is always one argument, although its parameter may be called ``error`` or ``task``.
+        """
+        if not isinstance(value, dict) or not value or value.keys() >= Failure.__required_keys__:
             return False
         parameters = _parameters_of(self._task.func)._signature.parameters
-        return value.keys() <= parameters.keys() or misfit(self._task, [value], {}) is not None
+        return not value.keys().isdisjoint(parameters) or misfit(self._task, [value], {}) is not None
 
     def _unmarked(self, value: Any) -> list[Any]:
         if envelope_in([value]):
@@ -56,18 +63,22 @@ def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | N
 
 
 def bare_input(call: Call[Any]) -> str:
-    """Return the input for a call of a task, in the form that has only one meaning."""
+    """Return the input for a call of a task. Raises :class:`TypeError` if the arguments do not fit."""
     task: Any = call.kind
     if reason := misfit(task, call.args, call.kwargs):
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
-    args, kwargs = to_json(interface_of(task).plain([call.args, dict(call.kwargs)]))
-    return json_text({TAG: "call", "args": args, "kwargs": kwargs})
+    return _as_call(*interface_of(task).plain([call.args, dict(call.kwargs)]))
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:
     """Return the arguments of the caller for those of an input."""
     envelope = envelope_in(args)
     return (tuple(envelope["args"]), envelope["kwargs"]) if envelope else (args, kwargs)
+
+
+def _as_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """Return bare arguments in the form that has only one meaning."""
+    return json_text({TAG: "call", "args": to_json(args), "kwargs": to_json(kwargs)})
 
 
 _parameters_of = cache(Parameters)

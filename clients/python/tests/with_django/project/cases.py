@@ -22,6 +22,7 @@ import tenure.testing
 from tenure._attempt.state import state_of
 from tenure._submission.describe import describe
 from tenure._submission.hooks import ATTEMPT_HOOKS, SUBMIT_HOOKS
+from tenure.batch.hooks import Failure
 from tenure.django import _connections, _results, apps, submit_on_commit
 from tenure.django._interfaces import interface_of
 from tenure.django._settings import Settings
@@ -318,10 +319,8 @@ class WithCluster(TransactionTestCase):
     def test_an_argument_of_newer_code_pauses_the_task(self):
         with mock.patch("tenure.django.backend.misfit", return_value=None):
             result = tasks.divide.enqueue(6, 3, digits=2)
-        task, end = tenure.django.task_of(result), time.monotonic() + 60
-        while "does not fit" not in str(task.status()):
-            assert time.monotonic() < end
-            time.sleep(0.02)
+        task = tenure.django.task_of(result)
+        until(lambda: "does not fit" in str(task.status()))
         result.refresh()
         self.assertEqual((result.is_finished, result.errors), (False, []))
         task.resume(input=tenure.Call(tasks.divide, (6, 3)))
@@ -329,13 +328,17 @@ class WithCluster(TransactionTestCase):
 
     def test_a_paused_task_takes_named_arguments_and_outlasts_wrong_ones(self):
         with mock.patch("tenure.django.backend.misfit", return_value=None):
-            result = tasks.divide.enqueue(6)
+            result = tasks.report.enqueue()
         task = tenure.django.task_of(result)
-        for input in ({"a": 6, "typo": 3}, 6, {"b": 3, "a": 6}):
+        for input in ({"error": 1, "typo": 3}, {"restarts": 0}, {"restarts": 0, "error": 2}):
             until(lambda: (status := task.status()).get("pause") or status["is_final"])
             task.resume(input=input)
         self.assertEqual(finished(result).return_value, 2)
-        self.assertEqual(self.cluster.submit(tasks.echo, {"args": 1}).result(60), [[{"args": 1}], {}])
+
+    def test_an_object_from_a_call_a_restart_or_a_failure_stays_one_argument(self):
+        self.assertEqual(self.cluster.submit(tasks.report, {"error": 1}).result(60), {"error": 1})
+        failure = dict.fromkeys(Failure.__required_keys__)
+        self.assertEqual(self.cluster.submit("team/shop.tasks.report", failure).result(60), failure)
 
     @override_settings(TIME_ZONE="Asia/Tokyo")
     def test_a_schedule_has_the_time_zone_of_the_project(self):

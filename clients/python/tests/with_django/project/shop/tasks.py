@@ -91,6 +91,12 @@ def count_down(left):
 
 
 @interface.task
+def report(error, restarts=1):
+    run = tenure.current()
+    return run.restart(error) if run.restarts < restarts else error
+
+
+@interface.task
 def repeat(text, times):
     return text * times
 
