@@ -16,7 +16,7 @@ class ForeignTask(Protocol):
 
 
 class Adapted(NamedTuple):
-    """What a client needs to know of a foreign task."""
+    """A foreign task in the terms of a client."""
 
     function: TaskFunction[Any, Any]
     options: Mapping[str, Any]
