@@ -25,7 +25,7 @@ use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{CommandOptions, TaskOptions, command_task, payload_task};
 use crate::tasks::outputs::Outputs;
 use crate::tasks::task;
-use crate::tasks::task_name::TaskName;
+use crate::tasks::task_name::{TaskName, answered_id};
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
@@ -157,7 +157,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.wait {
         check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
         note.inspect(|note| frame.output.note(note));
-        return task::wait(&[TaskName::Id(id_of(&recorded)?)], frame).await;
+        return task::wait(&[TaskName::Id(answered_id(&recorded.id)?)], frame).await;
     }
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
@@ -194,7 +194,7 @@ fn has_piped_data() -> bool {
 
 /// Returns an error if a once key has led to a task of another kind.
 pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
-    let id = id_of(recorded)?;
+    let id = answered_id(&recorded.id)?;
     let found = match &recorded.kind {
         Some(kind) => kind.clone(),
         None if recorded.fresh => return Ok(()),
@@ -264,7 +264,7 @@ async fn finish(
     let mut recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
     loop {
         recorded.note.iter().for_each(|note| frame.output.note(note));
-        let id = id_of(&recorded)?;
+        let id = answered_id(&recorded.id)?;
         *open = Some(id);
         let end = task::end_of(id, &mut wait_state, frame).await;
         if !matches!(&end, Err(error) if error.code == Code::Timeout || error.code.is_retryable()) {
@@ -295,10 +295,6 @@ pub(super) async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document
 /// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.
 fn new_key(kind: &str) -> String {
     format!("{kind}#auto-{:032x}", rand::random::<u128>())
-}
-
-pub(super) fn id_of(recorded: &Recorded) -> Result<TaskId, Diagnostic> {
-    parse::task(&recorded.id).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 
 /// Time limit for each request about a task that this program abandons.

@@ -32,6 +32,7 @@ use crate::tasks::attached::Presence;
 use crate::tasks::options::command_task;
 use crate::tasks::submit::{self, Submission};
 use crate::tasks::task_logs::Reader;
+use crate::tasks::task_name::answered_id;
 
 /// Flags of `run`.
 #[derive(Debug, clap::Args)]
@@ -142,7 +143,7 @@ async fn record(
     let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
     submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded, cluster).await?;
     recorded.note.iter().for_each(|note| output.note(note));
-    Ok((submit::id_of(&recorded)?, is_attached || recorded.fresh))
+    Ok((answered_id(&recorded.id)?, is_attached || recorded.fresh))
 }
 
 /// Cancels the task, and waits until its command has stopped and its last output is printed.

@@ -2,14 +2,13 @@
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::parse;
 use api::tasks::jobs::{self, JobTasksQuery};
 use api::tasks::schedules;
 use api::text::counted;
 use protocol::TaskId;
 
 use crate::shell::output::Output;
-use crate::tasks::task_name::TaskName;
+use crate::tasks::task_name::{TaskName, answered_id};
 
 /// The owner of a log.
 #[derive(Debug)]
@@ -37,7 +36,7 @@ impl Source {
                 last.ok_or_else(|| Diagnostic::new(Code::NotFound, format!("the schedule `{name}` has not run yet")))?
             }
         };
-        parse::task(&id).map_err(|why| Diagnostic::new(Code::Internal, why))
+        answered_id(&id)
     }
 }
 

@@ -46,7 +46,7 @@ impl TaskName {
                 found => found?,
             };
             if let Some(id) = found.id {
-                return Ok((parse::task(&id).map_err(|why| Diagnostic::new(Code::Internal, why))?, found.state));
+                return Ok((answered_id(&id)?, found.state));
             }
             let Some(next) = found.next else { return Err(Box::pin(unknown(key, cluster)).await) };
             query.before = Some(next);
@@ -85,6 +85,11 @@ impl FromStr for TaskName {
 fn resembles_id(text: &str) -> bool {
     text.bytes().any(|byte| byte.is_ascii_digit())
         && text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_whitespace() || b"tT#,".contains(&byte))
+}
+
+/// Parses the id of a task in the answer of a node.
+pub(super) fn answered_id(text: &str) -> Result<TaskId, Diagnostic> {
+    parse::task(text).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 
 /// Returns the error for a key without a task. The user may have named a job or a schedule.
