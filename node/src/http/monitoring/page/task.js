@@ -162,8 +162,10 @@ function withoutEnd(text, end) {
 function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }, why) {
   const exit = kind === "exec" && exitOf(whole);
   const [text, encoding] = exit ? [exit.stdout, exit.stdout_encoding] : [whole, wholeEncoding];
+  // Any other result is data, in which a carriage return overwrites nothing.
+  const shown = exit ? coloured : block;
   return section("Result",
-    text ? coloured("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
+    text ? shown("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
     exit && !!exit.cut && remark(exit.stdout_file ? `This is the end. See all with \`tenure task wait ${id}\`.`
       : `The output is cut. \`tenure task get ${id}\` says what is missing.`),
     encoding === "base64" && remark("The result is not text, so it is shown as base64."),
