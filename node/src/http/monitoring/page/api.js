@@ -219,10 +219,13 @@ export class Cached {
   /** Reads in the same way, but returns the previous answer, if any, during a slow load. @param {() => Promise<T>} load */
   async latest(load) {
     const fresh = this.read("", load).then((answer) => { this.#last = answer; });
-    await Promise.race([fresh, new Promise((done) => setTimeout(done, GRACE))]);
+    await waitAtMost(GRACE, fresh);
     return this.#last;
   }
 }
+
+/** Waits for work, which goes on if it takes longer. @param {number} ms @param {Promise<void>} work */
+export const waitAtMost = (ms, work) => Promise.race([work, new Promise((done) => setTimeout(done, ms))]);
 
 /** Makes every cache read again. */
 export function clearCaches() {

@@ -1,6 +1,6 @@
 // Text that was written for a terminal, as plain text or as runs with a colour. `protocol::text::plain` has the same rules.
 //
-// A sequence chooses only among the classes of logs.css. So an output can neither make an element nor hide its text.
+// A sequence chooses only among the classes of logs.css. So it can make neither an element nor an unreadable colour.
 
 /** @typedef {{text: string, look: string}} Run a text and its classes */
 /** @typedef {{colour?: string, back?: string, weight?: string, slant?: string, line?: string}} Style */

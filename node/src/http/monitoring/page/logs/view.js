@@ -3,7 +3,7 @@
 // An output has many elements. So a refresh of the page leaves them alone, and the view draws itself after a change.
 // It makes only those blocks of lines anew that have changed.
 
-import { reason } from "./api.js";
+import { reason, waitAtMost } from "./api.js";
 import { marked, terminal } from "./colours.js";
 import { button, h, remark, show, warning } from "./dom.js";
 import { joined, linesOf, textOf } from "./escapes.js";
@@ -26,7 +26,7 @@ let shown;
 export async function logView(task, attempt) {
   const name = `${task}-${attempt}`;
   if (shown?.name !== name) shown = new Viewer(name, new Log(task, attempt));
-  await Promise.race([shown.follow(), new Promise((done) => setTimeout(done, WAIT_MAX))]);
+  await waitAtMost(WAIT_MAX, shown.follow());
   return h("log-view", { "data-key": name, "data-own": true });
 }
 
