@@ -349,7 +349,7 @@ pub(super) const LIST_MAX: u32 = 1000;
 
 /// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next
 /// one.
-pub(super) const SEARCH_MAX: Duration = Duration::from_secs(2);
+const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The longest wait of one request. For longer waits, clients repeat the request, because proxies often close
 /// connections that are silent for longer.

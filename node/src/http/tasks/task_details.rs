@@ -91,6 +91,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant = details.definition.options.tenant;
+    // Unlike a row of a list, this answer names the job of a child, too.
     (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());
