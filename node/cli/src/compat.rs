@@ -8,8 +8,8 @@ use api::diagnostic::{Code, Diagnostic};
 use api::tasks::history::FoundWork;
 use api::tasks::{task, workers};
 use api::types::{
-    CompleteAttempt, EndedTasks, RecordedAttempt, ReleaseCause, Task, TaskEvent, TaskEventKind, TaskQuery, TaskState,
-    TasksQuery,
+    CompleteAttempt, EndedTasks, Recorded, RecordedAttempt, ReleaseCause, Task, TaskEvent, TaskEventKind, TaskQuery,
+    TaskState, TasksQuery,
 };
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::state::compat::attached_to;
@@ -71,6 +71,21 @@ pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundW
     let (holder, mut found) = (cluster.call(task::LIST, (), &query).await?.tasks.pop(), FoundWork::default());
     (found.id, found.state) = holder.map(|task| (task.id, task.state)).unzip();
     Ok(found)
+}
+
+/// Returns a note if a once key has led to a dead task. A node before release 0.9.0 sends neither that nor the state.
+pub(crate) async fn note_if_dead(cluster: &Cluster, recorded: &Recorded) -> Option<String> {
+    if recorded.fresh || recorded.state.is_some() {
+        return None;
+    }
+    // The submission has succeeded, so a failed read is no error.
+    let Task { id, state, replay, .. } = cluster.fetch(task::GET.at(&recorded.id)).await.ok()?;
+    let next = match replay {
+        Some(replay) => format!("it was replayed as {replay}"),
+        None => format!("`tenure task replay {id}` runs it again"),
+    };
+    matches!(state, TaskState::Failed | TaskState::Lost)
+        .then(|| format!("nothing was submitted: {id} has this once key, and is dead; {next}"))
 }
 
 /// Sends a result. A node before release 0.8.0 refuses a warning, so it gets the result without it.

@@ -14,7 +14,7 @@ use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::tasks::once_keys::KeyUse;
 
-use crate::compat::{KnownFields, is_given_up};
+use crate::compat::{KnownFields, is_given_up, note_if_dead};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
@@ -159,6 +159,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(answered_id(&recorded.id)?)], frame).await;
     }
+    let dead = if args.submission.key.is_some() { note_if_dead(&cluster, &recorded).await } else { None };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
@@ -170,7 +171,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    note.into_iter().for_each(|note| frame.output.note(note));
+    note.into_iter().chain(dead).for_each(|note| frame.output.note(note));
     Ok(Exit::OK)
 }
 
@@ -305,7 +306,19 @@ mod tests {
     use protocol::access::{self, Access, ClientRole, judge};
     use protocol::state::{Operation, TaskSpec};
 
-    use super::new_key;
+    use super::*;
+    use crate::tasks::mock_node::MockNode;
+
+    #[tokio::test]
+    async fn a_dead_task_is_noted_if_the_node_has_not_named_its_state() {
+        let node = MockNode::bind();
+        let cluster = Cluster::new([node.address()]);
+        let failed = r#"{"schema":"tenure/v1","id":"t7","state":"failed"}"#;
+        std::thread::spawn(move || node.receive("\r\n\r\n").answer("200 OK", failed));
+        let earlier = |state| Recorded { id: "t7".into(), state, ..Recorded::default() };
+        assert_eq!(note_if_dead(&cluster, &earlier(Some(TaskState::Failed))).await, None);
+        assert!(note_if_dead(&cluster, &earlier(None)).await.unwrap().contains("`tenure task replay t7`"));
+    }
 
     #[test]
     fn a_token_with_a_prefix_may_use_the_key_that_this_program_makes_up() {
