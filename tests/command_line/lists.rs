@@ -1,6 +1,6 @@
 //! Tests of the words that people guess, and of the lists and errors that they get.
 
-use api::types::NewTask;
+use api::types::{NewTask, Tasks};
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TestCluster, shell, tenure};
@@ -56,6 +56,25 @@ fn lists_show_the_command_and_the_origin_and_filter_by_them() {
         lines(&cluster, "task history --command packed").concat().ends_with("echo packed")
     });
     assert!(err(&ask(&cluster, &["task", "ls", "--state=failed"])).ends_with("tenure task history --state failed"));
+}
+
+#[test]
+fn tasks_from_before_a_date_do_not_count_for_the_limit() {
+    let cluster = TestCluster::of_any_size();
+    let [_, _, first, second] = [(); 4].map(|()| lines(&cluster, "submit resize --queue").concat());
+    let date = cluster.task(&first).submitted_at.expect("the cluster has dates");
+    for (flags, tasks, next) in [
+        ("--limit 1", vec![&second], Some(&second)),
+        ("--limit 2", vec![&second, &first], None),
+        ("--limit 3", vec![&second, &first], None),
+        ("--after t0 --limit 1", vec![&first], Some(&first)),
+        ("--after t0 --limit 2", vec![&first, &second], None),
+    ] {
+        let json = lines(&cluster, &format!("task ls --since {date} {flags} -o json")).concat();
+        let page: Tasks = serde_json::from_str(&json).expect("it is a list");
+        let listed = Vec::from_iter(page.tasks.iter().map(|task| &task.id));
+        assert_eq!((listed, page.next.as_ref()), (tasks, next), "{flags}");
+    }
 }
 
 #[test]

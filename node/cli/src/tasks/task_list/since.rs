@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use api::parse;
-use api::types::Task;
+use api::types::{Document, Task, Tasks};
 use protocol::UnixTime;
 
 /// The value of `--since`.
@@ -26,8 +26,28 @@ impl Since {
         }
     }
 
+    /// Returns the number of rows to ask a node for. Any number of them may be from before a date.
+    pub(super) fn rows_to_read(self, limit: u32) -> u32 {
+        match self {
+            Self::Span(_) => limit,
+            Self::Date(_) => u32::MAX,
+        }
+    }
+
+    /// Reduces a page to at most `limit` rows that belong in the list, and corrects the position of the next page.
+    pub(super) fn trim(self, page: &mut Tasks<Document<Task>>, limit: usize, is_newest_first: bool) {
+        if is_newest_first && page.tasks.last().is_some_and(|oldest| !self.admits(oldest)) {
+            page.next = None;
+        }
+        page.tasks.retain(|task| self.admits(task));
+        if page.tasks.len() > limit {
+            page.tasks.truncate(limit);
+            page.next = page.tasks.last().map(|last| last.id.clone());
+        }
+    }
+
     /// Returns true if a task of the node's answer belongs in the list.
-    pub(super) fn admits(self, task: &Task) -> bool {
+    fn admits(self, task: &Task) -> bool {
         let Self::Date(first) = self else { return true };
         task.submitted_at.as_deref().and_then(|date| parse::date(date).ok()).is_none_or(|date| date.0 >= first.0)
     }
