@@ -78,6 +78,17 @@ fn tasks_from_before_a_date_do_not_count_for_the_limit() {
 }
 
 #[test]
+fn a_list_searches_as_much_of_an_input_as_its_help_says() {
+    let cluster = TestCluster::of_any_size();
+    let task = lines(&cluster, &format!("submit resize --queue {}yz", "x".repeat(249)));
+    assert_eq!(lines(&cluster, "task ls --command xy -o name"), task);
+    assert!(lines(&cluster, "task ls --command xyz -o name").is_empty());
+    for verb in ["task ls", "task held ls"] {
+        assert!(lines(&cluster, &format!("{verb} --help")).join(" ").contains("250 bytes"), "{verb}");
+    }
+}
+
+#[test]
 fn conditions_cancel_only_their_tasks_and_let_no_follower_fail() {
     let cluster = TestCluster::of_any_size();
     let first = lines(&cluster, "submit resize --queue").concat();

@@ -25,7 +25,7 @@ pub enum Verb {
         kind: Option<String>,
         #[command(flatten)]
         origin: Origin,
-        /// Only tasks with this text in the first 256 bytes of their command or input
+        /// Only tasks with this text in the beginning of their command or input, up to about 250 bytes
         #[arg(long, value_name = "TEXT")]
         command: Option<String>,
         /// Only tasks submitted after this one

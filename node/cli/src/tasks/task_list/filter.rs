@@ -21,7 +21,7 @@ pub struct Filter {
     /// Only tasks of this kind
     #[arg(long)]
     pub(crate) kind: Option<String>,
-    /// Only tasks with this text in the first 256 bytes of their command or input
+    /// Only tasks with this text in the beginning of their command or input, up to about 250 bytes
     #[arg(long, value_name = "TEXT")]
     pub(crate) command: Option<String>,
     /// Only the newest task that was submitted with this once key, or its last replay
