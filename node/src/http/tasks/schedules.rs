@@ -60,8 +60,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     check_repeatable(&schedule.task)?;
     let client = state.client(&headers);
     state.answer(define(&client, name.clone(), schedule)).await?;
-    let schedule = state.answer(named(&client, &name)).await?;
-    Ok(answer(&schedule, 1))
+    written(&state, &client, &name).await
 }
 
 async fn configure(
@@ -81,11 +80,17 @@ async fn configure(
         let mut found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
         edit.apply_to(&mut found.schedule)?;
         if state.answer(replace(&client, found)).await.map_err(|why| naming("schedule", &name, why))? {
-            return Ok(answer(&state.answer(named(&client, &name)).await?, 1));
+            return written(&state, &client, &name).await;
         }
     }
     let why = format!("other clients keep changing the schedule `{}`", name.escape_debug());
     Err(Diagnostic::new(Code::Conflict, why).hint("try again"))
+}
+
+/// Reads a schedule that this request has written.
+async fn written(state: &HttpState, client: &Client, name: &str) -> Answer<Schedule> {
+    let schedule = state.answer(named(client, name)).await.map_err(|why| why.maybe_applied(true))?;
+    Ok(answer(&schedule, 1))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
@@ -152,12 +157,12 @@ async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer
 
 async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     state.answer(state.client(&headers).pause_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    show(state, headers, name, ScheduleQuery::default()).await
+    show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
 }
 
 async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     state.answer(state.client(&headers).resume_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    show(state, headers, name, ScheduleQuery::default()).await
+    show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
 }
 
 fn timing(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> Result<Timing, Diagnostic> {

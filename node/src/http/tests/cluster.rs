@@ -62,6 +62,26 @@ async fn without_a_quorum_an_answer_says_whether_it_may_have_been_done() {
 }
 
 #[tokio::test]
+async fn a_change_may_have_been_done_if_the_read_after_it_fails() {
+    let fixture = fixture();
+    fixture.toy.add_worker("tenure.echo");
+    fixture.toy.upgrade();
+    fixture.toy.fails_after_write.store(true, Ordering::SeqCst);
+    for (method, path, body) in [
+        (Method::PUT, "/v1/schedules/a", json!({ "every_ms": 60_000, "task": { "kind": "tenure.echo" } })),
+        (Method::POST, "/v1/schedules/a/settings", json!({ "set": { "every_ms": 90_000 } })),
+        (Method::POST, "/v1/schedules/a/pause", json!({})),
+        (Method::POST, "/v1/schedules/a/resume", json!({})),
+        (Method::PUT, "/v1/quota", json!({ "quota_bytes": 1_000_000_000 })),
+        (Method::PUT, "/v1/quota/a", json!({ "quota_bytes": 1_000_000 })),
+    ] {
+        fixture.toy.has_quorum.store(true, Ordering::SeqCst);
+        let error = fixture.once(Request::new(method, path).json(&body)).await.unwrap_err();
+        assert_eq!((error.code, error.maybe_applied), (Code::NoQuorum, true), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn every_question_is_answered_without_a_quorum_if_the_answer_may_be_old() {
     let fixture = fixture();
     let task = fixture.echo().await;

@@ -69,6 +69,8 @@ use crate::tasks::http_workers::HttpWorkers;
 struct Toy {
     state: Mutex<(State, SessionId, u64)>,
     has_quorum: AtomicBool,
+    /// True if the quorum is lost after each write.
+    fails_after_write: AtomicBool,
     /// False if the node drops inspections.
     holds_log: AtomicBool,
     /// True if every query takes half a second.
@@ -92,6 +94,7 @@ impl Toy {
         Arc::new(Self {
             state: Mutex::new((state, session, 0)),
             has_quorum: AtomicBool::new(true),
+            fails_after_write: AtomicBool::new(false),
             holds_log: AtomicBool::new(true),
             is_slow: AtomicBool::new(false),
             pages: AtomicUsize::new(0),
@@ -225,6 +228,9 @@ impl Backend for Toy {
             }
             match work {
                 Work::Write(operation) => {
+                    if self.fails_after_write.load(Ordering::SeqCst) {
+                        self.has_quorum.store(false, Ordering::SeqCst);
+                    }
                     let (session, seq) = {
                         let mut guard = self.state.lock().unwrap();
                         guard.2 += 1;
