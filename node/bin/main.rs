@@ -239,6 +239,17 @@ mod tests {
     }
 
     #[test]
+    fn the_lists_of_run_end_at_its_program() {
+        for flags in
+            ["", "-n", "--export-all", "--key a", "--key=a", "--node a:1", "-qo json", "-ojson", "--priority -1"]
+        {
+            let line = |list: &str| format!("tenure run {flags} --after {list} {flags} git --after 1,,2");
+            let (written, meant) = (line("t1,,t2"), line("t1,t2"));
+            assert_eq!(read(&Vec::from_iter(written.split_whitespace())), Vec::from_iter(meant.split_whitespace()));
+        }
+    }
+
+    #[test]
     fn what_is_no_list_stays_as_it_is() {
         for words in [
             &["tenure", "session", "open", "--label", "a, b", "--", "--join", "a, b"][..],

@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! * The arguments after `--` are never changed, nor those of a verb that takes a command without `--`.
+//! * The arguments after `--` are never changed, nor the words of a command that a verb takes without `--`.
 //! * An empty environment variable counts as not set. The join list is an exception: an empty one is more likely a
 //!   mistake of a script, and the node would create a cluster of its own.
 
@@ -73,24 +73,38 @@ fn meant(arg: &Arg, set: &str) -> String {
 /// entries between the commas.
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut verb = command;
-    let (mut is_value, mut is_literal) = (false, false);
+    let (mut is_value, mut is_list_value, mut is_literal) = (false, false, false);
     words
         .map(|word| {
+            let is_positional = !is_value && !word.as_encoded_bytes().starts_with(b"-");
+            is_literal |= is_positional && verb.get_arguments().any(Arg::is_trailing_var_arg_set);
+            is_value = word.to_str().is_some_and(|text| awaits_value(text, [command, verb]));
             let Some(text) = word.to_str().filter(|_| !is_literal) else { return word };
-            if std::mem::take(&mut is_value) {
+            if std::mem::take(&mut is_list_value) {
                 return list(text).into();
             }
             let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value)));
             let is_list = |arg: &Arg| arg.get_long() == flag.strip_prefix("--") && arg.get_value_delimiter().is_some();
             match (verb.get_arguments().any(is_list), value) {
                 (true, Some(value)) => return format!("{flag}={}", list(value)).into(),
-                (true, None) => is_value = true,
+                (true, None) => is_list_value = true,
                 (false, _) => verb = verb.find_subcommand(text).unwrap_or(verb),
             }
-            is_literal = text == "--" || verb.get_arguments().any(Arg::is_trailing_var_arg_set);
+            is_literal = text == "--";
             word
         })
         .collect()
+}
+
+/// Returns true if a word is a flag of one of these commands, and the next word is its value.
+fn awaits_value(word: &str, commands: [&Command; 2]) -> bool {
+    let flags = || commands.into_iter().flat_map(Command::get_arguments).filter(|arg| arg.get_action().takes_values());
+    if let Some(name) = word.strip_prefix("--") {
+        return flags().any(|flag| flag.get_long() == Some(name));
+    }
+    // Short flags can share a word with each other and with a value: `-qo json`, `-ojson`.
+    let takes_value = |letter: char| flags().any(|flag| flag.get_short() == Some(letter));
+    word.starts_with('-') && word.split_once(takes_value).is_some_and(|(_, value)| value.is_empty())
 }
 
 /// Returns true if the last argument comes after `--`, so that it is taken literally.
