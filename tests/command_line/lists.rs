@@ -40,6 +40,8 @@ fn lists_show_the_command_and_the_origin_and_filter_by_them() {
     let run = lines(&cluster, "schedule run nightly").concat();
     let table = lines(&cluster, "ps -a");
     assert!(table[1].ends_with("echo saved schedule nightly") && table[2].ends_with("echo packed -"), "{table:?}");
+    let wide = lines(&cluster, "task ls -o wide").concat();
+    assert_eq!(["echo saved", "echo packed"].map(|command| wide.matches(command).count()), [1, 1], "{wide}");
     assert!(lines(&cluster, "task get order").concat().contains("command: echo packed"));
     let since = format!("task ls --since {}", cluster.task(&run).submitted_at.expect("the cluster has dates"));
     for (command, task) in [
@@ -141,10 +143,7 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
     assert_eq!(lines(&cluster, "task dead ls --by-error")[1..], [format!("2 exec failed {} exit code 7", dead[1])]);
     assert_eq!(lines(&cluster, "task dead ls --by-error -o name"), dead);
     let wide = lines(&cluster, "task dead ls -o wide");
-    assert!(
-        wide[0].ends_with("INPUT COMMAND FROM KEY") && wide[1].contains("sh -c 'true; exit 7' - test-"),
-        "{wide:?}"
-    );
+    assert!(wide[0].ends_with("DETAIL INPUT FROM KEY") && wide[1].contains("sh -c 'true; exit 7' - test-"), "{wide:?}");
     let shown = lines(&cluster, &format!("task show {}", dead[0])).join("\n");
     assert_eq!(shown.matches("exit code 7").count(), 1, "{shown}");
     let replay = lines(&cluster, &format!("task retry {} -o name", dead[0])).concat();

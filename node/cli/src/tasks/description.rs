@@ -36,15 +36,15 @@ pub(super) async fn read_input(
     }
 }
 
-/// Reads the beginning of an input for a table. That of an `exec` task is shown as its command.
-pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<String, Diagnostic> {
+/// Reads the beginning of an input for a table, if it is stored and visible. That of an `exec` task is its command.
+pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<Option<String>, Diagnostic> {
     let input = match cluster.fetch(description::INPUT.at(&task.id)).await {
-        Err(error) if matches!(error.code, Code::Ended | Code::NotFound | Code::Forbidden) => TaskInput::default(),
+        Err(error) if matches!(error.code, Code::Ended | Code::NotFound | Code::Forbidden) => return Ok(None),
         input => input?,
     };
     let command = input.input.as_deref().filter(|_| task.kind == exec::KIND).and_then(command);
     let text = cell(command.or(input.input).as_deref(), input.input_encoding.as_ref());
-    Ok(truncated(&text, CELL_MAX))
+    Ok(Some(truncated(&text, CELL_MAX)))
 }
 
 /// Returns the command in the input of an `exec` task, if all its words are text.

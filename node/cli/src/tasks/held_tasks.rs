@@ -18,7 +18,7 @@ use crate::tasks::task_name::TaskName;
 #[derive(Debug, clap::Subcommand)]
 #[non_exhaustive]
 pub enum Verb {
-    /// List the held tasks, oldest first; `-o wide` adds their inputs
+    /// List the held tasks, oldest first; `-o wide` shows more of their inputs
     Ls {
         /// Only tasks of this kind
         #[arg(long)]

@@ -71,7 +71,7 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     let (words, has_keys) = (filter.words(&query), query.dead);
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
-    let further = [is_wide.then_some("INPUT"), Some("COMMAND"), Some("FROM"), has_keys.then_some("KEY")];
+    let further = [Some(if is_wide { "INPUT" } else { "COMMAND" }), Some("FROM"), has_keys.then_some("KEY")];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
     let to_read = filter.since.map_or(filter.limit, |since| since.rows_to_read(filter.limit));
@@ -87,8 +87,8 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
         let inputs = if is_wide { inputs(&cluster, &page.tasks).await? } else { BTreeMap::new() };
         let cells = |task: &Document<Task>| {
             let mut cells = row(task, now, output);
-            cells.extend(inputs.get(&task.id).cloned());
-            cells.extend([command_cell(task.summary.as_deref(), output), or_dash(origin_of(task))]);
+            let input = inputs.get(&task.id).cloned().unwrap_or_else(|| command_cell(task.summary.as_deref(), output));
+            cells.extend([input, or_dash(origin_of(task))]);
             cells.extend(has_keys.then(|| or_dash(task.key.as_ref())));
             cells
         };
@@ -128,12 +128,12 @@ impl Selection {
     }
 }
 
-/// Returns the beginning of the input of each task, by its id.
+/// Returns the beginning of each input that can be read, by the id of its task.
 async fn inputs(cluster: &Cluster, tasks: &[Document<Task>]) -> Result<BTreeMap<String, String>, Diagnostic> {
     let mut inputs = BTreeMap::new();
     for part in tasks.chunks(READS_AT_ONCE) {
         let texts = try_join_all(part.iter().map(|task| description::input_cell(cluster, task))).await?;
-        inputs.extend(part.iter().map(|task| task.id.clone()).zip(texts));
+        inputs.extend(part.iter().zip(texts).filter_map(|(task, text)| Some((task.id.clone(), text?))));
     }
     Ok(inputs)
 }

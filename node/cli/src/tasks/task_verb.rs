@@ -25,8 +25,8 @@ pub enum Verb {
     /// List tasks, newest first
     ///
     /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. COMMAND is the
-    /// beginning of its command or input, and FROM its job, schedule or parent. `-o wide` adds the input of tasks that are
-    /// not done.
+    /// beginning of its command or input, and FROM its job, schedule or parent. `-o wide` has the longer INPUT in
+    /// place of COMMAND.
     Ls(task_list::Args),
     /// List ended tasks of the last 30 days, the last end first
     ///
