@@ -151,6 +151,16 @@ fn dead_tasks_are_reported_grouped_shown_and_retried() {
 }
 
 #[test]
+fn the_retry_of_a_cancelled_task_points_to_a_new_submission() {
+    let cluster = TestCluster::of_any_size();
+    let task = lines(&cluster, "submit resize --queue --key order").concat();
+    let has_hint = |name: &str| err(&ask(&cluster, &["task", "retry", name])).contains("tenure submit --key");
+    assert!(!has_hint(&task));
+    lines(&cluster, "cancel order");
+    assert!(has_hint(&task) && has_hint("order"));
+}
+
+#[test]
 fn nodes_queues_counters_and_folders_are_listed() {
     let cluster = TestCluster::of_any_size();
     for command in ["queue push jobs a", "counter add a 5", "counter add b", "kv put a/b/c 1", "kv put a/d 1"] {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use api::client::Cluster;
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::{dead_tasks, task};
-use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, TaskState, WantedDeadTasks, millis};
+use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, Task, TaskState, WantedDeadTasks, millis};
 use protocol::TaskId;
 use serde_json::json;
 
@@ -114,7 +114,12 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
         request.changes.clone_from(&changes);
         request.from_step.clone_from(&args.from_step);
         loop {
-            let part = cluster.call(dead_tasks::REPLAY, (), &request).await?;
+            let part = match cluster.call(dead_tasks::REPLAY, (), &request).await {
+                Err(error) if error.code == Code::Invalid && error.hint.is_none() => {
+                    return Err(Diagnostic { hint: hint_if_cancelled(&cluster, &request.tasks).await, ..error });
+                }
+                part => part?,
+            };
             has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
             let room = COMMENTED_MAX - first_replays.len();
             first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(room).cloned());
@@ -143,6 +148,19 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
              was cancelled");
     }
     Ok(())
+}
+
+/// Returns a hint for the first of these tasks that was cancelled, and that only a new submission runs again.
+async fn hint_if_cancelled(cluster: &Cluster, tasks: &[String]) -> Option<String> {
+    for id in tasks {
+        let found = cluster.fetch(task::GET.at(id)).await.ok()?;
+        if matches!(found, Task { state: TaskState::Cancelled, replay_of: None, parent: None, job: None, .. }) {
+            return Some(format!(
+                "{id} was cancelled; use `tenure submit`, or `tenure submit --key ANOTHER` if it has a key"
+            ));
+        }
+    }
+    None
 }
 
 /// Names the tasks that died with the replayed ones. The replays are recorded, so a failed read is no error.
