@@ -19,6 +19,7 @@ def check(browser: Browser, node: str) -> None:
     sequences(browser)
     growing(browser, node)
     stored(browser, node)
+    returned(browser, node)
     long(browser, node)
     browser.open(f"http://{node}/ui#/kinds")
     browser.check_console()
@@ -75,6 +76,13 @@ def stored(browser: Browser, node: str) -> None:
     browser.go(f"tasks/{ended(node, task)}")
     browser.expect("passed", within="[aria-label=Result] .green")
     browser.expect("slow", within="[aria-label=stderr] .yellow")
+
+
+def returned(browser: Browser, node: str) -> None:
+    """The result of a function is data, in which a carriage return overwrites nothing."""
+    task = post(node, "/v1/tasks", kind="tenure.echo", payload_text="first row\rsecond row")["id"]
+    browser.go(f"tasks/{ended(node, task)}")
+    browser.expect("first row", "second row", within="[aria-label=Result]")
 
 
 def long(browser: Browser, node: str) -> None:
