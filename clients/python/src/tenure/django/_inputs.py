@@ -40,17 +40,20 @@ class Inputs(Parameters):
         """Return true for an object that names a parameter, or that cannot be the only argument.
 
         The failure for a hook is always one argument, although its parameter may be called ``error`` or ``task``.
+        So is an object with further keys, if the function has only one parameter.
         """
         if not isinstance(value, dict) or not value or value.keys() >= Failure.__required_keys__:
             return False
-        parameters = _parameters_of(self._task.func)._signature.parameters
-        return not value.keys().isdisjoint(parameters) or misfit(self._task, [value], {}) is not None
+        names = self._without_context()._signature.parameters.keys()
+        is_named = value.keys() == names if len(names) == 1 else not names.isdisjoint(value)
+        return is_named or misfit(self._task, [value], {}) is not None
 
     def _unmarked(self, value: Any) -> list[Any]:
-        if envelope_in([value]):
-            return [value]
+        return [value] if envelope_in([value]) else self._without_context()._unmarked(value)
+
+    def _without_context(self) -> Parameters:
         function = self._task.func
-        return Parameters(partial(function, None) if self._task.takes_context else function)._unmarked(value)
+        return Parameters(partial(function, None) if self._task.takes_context else function)
 
 
 def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | None:

@@ -340,6 +340,12 @@ class WithCluster(TransactionTestCase):
         failure = dict.fromkeys(Failure.__required_keys__)
         self.assertEqual(self.cluster.submit("team/shop.tasks.report", failure).result(60), failure)
 
+    def test_the_only_parameter_gets_an_object_with_further_keys_whole(self):
+        event = {"event": "paid", "id": 7}
+        for kind in ("team/shop.tasks.receive", "team/shop.tasks.receive_in_context"):
+            self.assertEqual(self.cluster.submit(kind, event).result(60), event)
+            self.assertEqual(self.cluster.submit(kind, {"event": "paid"}).result(60), "paid")
+
     @override_settings(TIME_ZONE="Asia/Tokyo")
     def test_a_schedule_has_the_time_zone_of_the_project(self):
         for tz, zone in ((None, "Asia/Tokyo"), ("UTC", "UTC")):

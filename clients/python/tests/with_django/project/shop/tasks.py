@@ -97,6 +97,16 @@ def report(error, restarts=1):
 
 
 @interface.task
+def receive(event):
+    return event
+
+
+@interface.task(takes_context=True)
+def receive_in_context(context, event):
+    return event
+
+
+@interface.task
 def repeat(text, times):
     return text * times
 
