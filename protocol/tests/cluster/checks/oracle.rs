@@ -215,7 +215,7 @@ impl Oracle {
                         command,
                         Command::Ticks(_) | Command::Client { operation: Operation::Schedule(_), .. }
                     );
-                    let due = is_about_schedules.then(|| schedules(&self.state)).unwrap_or_default();
+                    let due = if is_about_schedules { schedules(&self.state) } else { Default::default() };
                     let answer = self.state.apply(entry.time, command, &mut changes);
                     if self.version() >= ClusterVersion::V4 {
                         self.stops_since.get_or_insert(Fence(before.0));
