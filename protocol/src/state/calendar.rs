@@ -61,6 +61,17 @@ impl Calendar {
         later.find(|span| furthest.is_none_or(|earlier| !span.is_behind(earlier))).map(|span| span.date_of(time))
     }
 
+    /// Returns the first cluster time whose date is not before this one. It is zero if no known date is earlier.
+    #[must_use]
+    pub fn time_of(&self, date: UnixTime) -> ClusterTime {
+        let first = self.spans.iter().enumerate().find_map(|(index, span)| {
+            let offset_ms = date.0.saturating_sub(self.date_of(span.since)?.0);
+            let time = ClusterTime(span.since.0.saturating_add(offset_ms));
+            self.spans.get(index + 1).is_none_or(|next| time < next.since).then_some(time)
+        });
+        first.filter(|time| *time > self.spans[0].since).unwrap_or(ClusterTime(0))
+    }
+
     /// Returns the present time by both clocks.
     pub(super) fn now(&self, time: ClusterTime) -> Now {
         Now { time, date: self.date_of(time) }
@@ -177,6 +188,19 @@ mod tests {
         assert_eq!(calendar.date_of(ClusterTime(99)), None, "the cluster may have been out since then");
         assert_eq!(dates(&calendar, [100, 299, 300, 400]), [DATE, DATE + 199, DATE + YEAR, DATE + YEAR + 100]);
         assert!(calendar.is_missed(UnixTime(DATE + YEAR - 1)) && !calendar.is_missed(UnixTime(DATE + YEAR)));
+    }
+
+    #[test]
+    fn a_date_gives_the_first_time_that_is_not_before_it() {
+        assert_eq!(Calendar::default().time_of(UnixTime(DATE)), ClusterTime(0));
+        // An outage, then a leader whose clock is a little late, and one whose clock is wrong until it is corrected.
+        let calendar =
+            told(&[(100, DATE), (200, DATE + 500), (300, DATE + 550), (400, DATE + YEAR), (500, DATE + 800)]);
+        assert_eq!(calendar.time_of(UnixTime(DATE)), ClusterTime(0), "earlier times have no date");
+        for date in (DATE + 1..DATE + 1_000).map(UnixTime) {
+            let first = (100..).map(ClusterTime).find(|time| calendar.date_of(*time) >= Some(date));
+            assert_eq!(Some(calendar.time_of(date)), first, "{date:?}");
+        }
     }
 
     #[test]

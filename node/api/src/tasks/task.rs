@@ -45,7 +45,7 @@ endpoints! {
 
     /// List tasks, oldest first.
     LIST: Endpoint<(), TasksQuery, Tasks> = GET "/v1/tasks", "listTasks" {
-        .order(&["after", "limit", "newest", "before", "state", "kind", "since", "dead", "ended", "wait"])
+        .order(&["after", "limit", "newest", "before", "state", "kind", "since", "since_date", "dead", "ended", "wait"])
         .status(200, "A page of tasks. With conditions, it may be short or empty, and still have a successor.")
         .answer::<EndedTasks>(200, "With `ended`: the tasks that have ended.")
     };
@@ -101,6 +101,8 @@ query! {
         kind: Option<String>,
         /// Only tasks that were submitted within this time.
         since: Option<Duration>,
+        /// Only tasks that were submitted at this date or later, such as `2026-12-24T02:00:00Z`.
+        since_date: Option<String>,
         /// Ids of tasks, separated by commas. The answer has those that have ended.
         ended: Option<String>,
         /// With `ended`: the time to wait until one has ended, at most a minute.
@@ -122,7 +124,7 @@ query! {
         /// Only tasks that are not children of steps.
         roots: bool,
     }
-    ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since"] } else { &["wait"] }
+    ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since", "since_date"] } else { &["wait"] }
 }
 
 impl Paged for TasksQuery {

@@ -74,14 +74,10 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     let further = [Some(if is_wide { "INPUT" } else { "COMMAND" }), Some("FROM"), has_keys.then_some("KEY")];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
-    let to_read = filter.since.map_or(filter.limit, |since| since.rows_to_read(filter.limit));
-    let mut pages = cluster.pages(task::LIST.rows(), query.clone(), to_read);
-    let (mut left, mut next, mut is_empty) = (filter.limit as usize, None, true);
+    let mut pages = cluster.pages(task::LIST.rows(), query.clone(), filter.limit);
+    let (mut next, mut is_empty) = (None, true);
     while let Some(mut page) = pages.next().await? {
         page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));
-        if let Some(since) = filter.since {
-            since.trim(&mut page, left, query.after.is_none());
-        }
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
         let now = if lacks_dates { Now::with_cluster_time(&cluster).await } else { Now::local() };
         let inputs = if is_wide { inputs(&cluster, &page.tasks).await? } else { BTreeMap::new() };
@@ -94,11 +90,10 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
         };
         list.page(&page.tasks, |task| &task.id, cells);
         is_empty &= page.tasks.is_empty();
-        left = left.saturating_sub(page.tasks.len());
-        next = page.next.filter(|_| only.is_none());
-        if left == 0 || next.is_none() {
+        if only.is_some() {
             break;
         }
+        next = page.next;
     }
     list.end(json!({ "next": next }));
     if is_table

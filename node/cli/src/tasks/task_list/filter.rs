@@ -63,7 +63,8 @@ impl Filter {
             state: self.states(TaskState::as_str),
             kind: self.kind.clone(),
             command: self.command.clone(),
-            since: self.since.map(Since::span),
+            since: self.since.and_then(Since::span),
+            since_date: self.since.and_then(Since::date),
             ..TasksQuery::default()
         };
         Ok((query, only))

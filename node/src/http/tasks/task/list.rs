@@ -77,7 +77,11 @@ impl Listing {
     async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> Answer<Self> {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
-        let since = state.answer(search::begin_of(&client, query.since)).await?;
+        let mut since = state.answer(search::begin_of(&client, query.since)).await?;
+        if let Some(text) = given(query.since_date) {
+            let date = parse::past(&text).map_err(|why| Diagnostic::new(Code::Usage, why))?;
+            since = since.max(Some(state.calendar().await.time_of(date)));
+        }
         let mut search = TaskSearch::new(TaskFilter { stages, kind: given(query.kind), since });
         (search.job, search.schedule) = (given(query.job), given(query.schedule));
         (search.parent, search.roots, search.held) = (query.parent, query.roots, query.held);
