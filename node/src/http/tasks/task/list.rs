@@ -13,9 +13,9 @@ use api::types::{Schema, Task, TaskState, Tasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::access::{ClientRole, Forbidden};
-use protocol::state::{self, TaskDetails, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
+use protocol::state::{self, Calendar, Query, TaskDetails, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
 use protocol::text::plain;
-use sdk::client::Client;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::search::{self, Found};
 use sdk::tasks::{dead_tasks, details, held_tasks, summary};
@@ -80,7 +80,8 @@ impl Listing {
         let mut since = state.answer(search::begin_of(&client, query.since)).await?;
         if let Some(text) = given(query.since_date) {
             let date = parse::past(&text).map_err(|why| Diagnostic::new(Code::Usage, why))?;
-            since = since.max(Some(state.calendar().await.time_of(date)));
+            let read = async { Ok::<Calendar, Error>(client.read(Query::Calendar).await?.try_into()?) };
+            since = since.max(Some(state.answer(read).await?.time_of(date)));
         }
         let mut search = TaskSearch::new(TaskFilter { stages, kind: given(query.kind), since });
         (search.job, search.schedule) = (given(query.job), given(query.schedule));
