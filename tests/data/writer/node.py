@@ -1,0 +1,95 @@
+"""The node that writes the data, and the requests that all content uses."""
+
+import json
+import shlex
+import socket
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+#: Durations count in cluster time, which stands still in the archive.
+MONTH_MS = 30 * 24 * 3600 * 1000
+
+
+class Node:
+    """A single voter. Its programs run in `/` with few variables, so that the data has no paths of this machine."""
+
+    def __init__(self, binary, folder):
+        self.binary, self.folder = binary, folder
+        self.link, self.http = free_address(), free_address()
+        self.env = {
+            "PATH": "/usr/bin:/bin",
+            "TENURE_CONTEXT": folder,
+            "TENURE_NODES": self.http,
+            "TRACEPARENT": f"00-{1:032x}-{2:016x}-01",
+            "TRACESTATE": "vendor=1",
+            # The node refuses its own spans, but stores their context.
+            "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{self.http}",
+        }
+
+    @contextmanager
+    def running(self, snapshot_every):
+        line = (
+            f"node --cluster test --data {self.folder}/n1 --listen {self.link} --http {self.http} --label name=n1 "
+            f"--profile wan --slots 1 --cpus 2 --memory 1GiB --allow-exec --demo-actors --snapshot-every {snapshot_every}"
+        )
+        with subprocess.Popen([self.binary, *line.split()], cwd="/", env=self.env) as process:
+            try:
+                self.run("status --exit-when-ready")
+                yield
+            finally:
+                process.terminate()
+
+    def run(self, line):
+        words = [self.binary, *shlex.split(line)]
+        subprocess.run(words, cwd="/", env=self.env, stdout=subprocess.DEVNULL, check=True, timeout=60)
+
+    def call(self, path, method=None, **body):
+        request = Request(f"http://{self.http}/v1/{path}", json.dumps(body).encode() if body else None, method=method)
+        try:
+            with urlopen(request, timeout=60) as answer:
+                return json.loads(answer.read() or "null")
+        except HTTPError as error:
+            sys.exit(f"{path}: {error.read().decode()}")
+
+    def submit(self, name, **fields):
+        """Submit a task, by default of the kind `name`, and store its id in the key `name`."""
+        task = self.call("tasks", **{"kind": name, "queue": True, "keep_ms": MONTH_MS, **fields})["id"]
+        self.run(f"kv put {name} {task}")
+        return task
+
+
+class Attempt:
+    """The next attempt of one of these kinds, at a worker that ends with it."""
+
+    def __init__(self, node, *kinds, **offer):
+        self.node = node
+        self.worker = "workers/" + node.call("workers", kinds=kinds, ttl_ms=60_000, **offer)["worker"]
+        [self.task] = node.call(f"{self.worker}/poll", wait_ms=30_000)["tasks"]
+
+    def step(self, verb, name, **fields):
+        self.node.call(f"tasks/{self.task['id']}/steps/{verb}", fence=self.task["fence"], name=name, **fields)
+
+    def end(self, verb, **fields):
+        self.node.call(f"{self.worker}/{verb}", attempt=self.task["attempt"], fence=self.task["fence"], **fields)
+        self.node.call(self.worker, "DELETE")
+
+
+def waiting(kind):
+    return {"kind": kind, "queue": True}
+
+
+def until(is_so):
+    for _ in range(1000):
+        if is_so():
+            return
+        time.sleep(0.02)
+    sys.exit(f"{is_so.__qualname__} does not come true")
+
+
+def free_address():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"127.0.0.1:{server.getsockname()[1]}"
