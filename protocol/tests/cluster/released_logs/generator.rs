@@ -1,13 +1,21 @@
 //! A seeded generator of logs. It plays the clients, the workers and the master, and reads the state to aim its commands.
 
+mod actors;
+mod jobs;
+mod replays;
+mod settings;
+mod workflows;
+
 use std::time::Duration;
 
-use protocol::state::bounds::{MAX_TTL, QUOTAS, Quota};
+use protocol::access::EXEC;
+use protocol::state::bounds::{MAX_TTL, QUOTAS, Quota, STANDARD_KEEP};
 use protocol::state::*;
-use protocol::types::{Attempt, Fence, Incarnation, NodeId, Seq, SessionId, TaskId, UnixTime};
+use protocol::types::{Attempt, Fence, Incarnation, MessageId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use protocol::version::{Build, Version};
 
-use super::census::{Census, all_tasks, is_pinned};
+use super::census::Census;
+use super::observation::{Observation, all_tasks};
 use super::{Entry, Record, draws};
 use crate::bare_state::successor;
 use crate::dice::Dice;
@@ -18,6 +26,8 @@ pub struct Generator<'a> {
     version: Version,
     tasks: Vec<TaskDetails>,
     client: (SessionId, Seq),
+    /// The last call to the actor.
+    call: Option<MessageId>,
     /// The time that passes before the next entry.
     elapsed_ms: u64,
     ballast: usize,
@@ -26,7 +36,8 @@ pub struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    /// Returns a log. Of eight seeds, one begins at version 3, two have a small quota, and two pass to successors.
+    /// Returns a log. Of eight seeds, one begins at version 3, two have a small quota, two pass to successors, two have
+    /// the quota of a prefix, and one begins at the previous version.
     pub fn log(seed: u64, census: &'a mut Census) -> Vec<Record> {
         let mut state = State::default();
         state.found(&[NodeId(1)], 1);
@@ -37,15 +48,26 @@ impl<'a> Generator<'a> {
             version: Version::FIRST,
             tasks: Vec::new(),
             client: (SessionId(0), Seq(0)),
+            call: None,
             elapsed_ms: 0,
             ballast: 0,
             census,
         };
         for phase in 0..PHASES {
-            this.raise_to(if seed.is_multiple_of(8) { Version(3 + phase) } else { Version::NEWEST });
+            this.raise_to(match seed % 8 {
+                0 => Version(3 + phase),
+                7 if phase < 3 => Version(Version::NEWEST.0 - 1),
+                _ => Version::NEWEST,
+            });
+            match phase {
+                4 => this.let_records_linger(),
+                6 => this.leave_run_unserved(),
+                _ => {}
+            }
             match seed % 8 {
                 1 | 2 => this.fill_quota(),
                 3 | 4 if phase >= 2 => this.succeed(),
+                5 | 6 => this.set_prefix_quota(phase),
                 _ => {}
             }
             for name in draws::NAMES.map(String::from) {
@@ -67,9 +89,10 @@ impl<'a> Generator<'a> {
     /// Takes one random action. Returns `None` if the state has nothing to take it on.
     fn act(&mut self) -> Option<Answer> {
         let has_room = self.tasks.iter().filter(|it| !it.stage.is_final()).count() < LIVE_TASKS;
-        match self.dice.between(0, 99) {
+        match self.dice.between(0, 139) {
             0..=5 if has_room => self.submit(),
-            6..=12 if has_room => self.replay(),
+            6..=9 if has_room => self.submit_replay(),
+            10..=12 if has_room => self.replay(),
             13..=20 => self.change_job(),
             21..=30 => self.operate(),
             31..=32 => self.configure(),
@@ -87,7 +110,15 @@ impl<'a> Generator<'a> {
                 let verdict = self.dice.pick(&[HeldVerdict::Release, HeldVerdict::Drop]);
                 self.request(Operation::DecideHeld(verdict, [task].into()))
             }
-            53..=72 => self.grant(),
+            53..=78 => self.grant(),
+            79..=80 => self.pass_over(),
+            81..=83 if has_room => self.replay(),
+            84..=87 => self.remedy(),
+            88..=91 => self.signal(),
+            92 => self.erase(),
+            93..=94 => self.steer_job(),
+            95..=97 => self.drive_actor(),
+            98..=99 if has_room => self.submit(),
             _ => self.work(),
         }
     }
@@ -101,58 +132,14 @@ impl<'a> Generator<'a> {
         if self.dice.happens(60) {
             task.plan.deadline = Some(When::At(UnixTime(self.date().0 + 9_000)));
         }
+        if self.dice.happens(100) {
+            (task.spec.kind, task.spec.payload) = (EXEC.into(), r#"{"command":["ls"],"n":1}"#.into());
+        }
         task.spec.once_key = self.dice.happens(300).then(|| self.dice.between(0, 9).to_string());
         task.options.attached_to = self.dice.happens(80).then_some(self.client.0);
         let parent = self.running().filter(|_| self.dice.happens(150));
         task.options.parent = parent.map(|(task, fence)| Parent { task, fence });
         self.request(Operation::submit(vec![task]))
-    }
-
-    /// Replays a task as a client does: the replay follows the replays of the tasks that it waited for.
-    fn replay(&mut self) -> Option<Answer> {
-        let (wish, all) = (self.dice.between(0, 6), self.tasks.clone());
-        let fits = |it: &TaskDetails| match wish {
-            0..=1 => it.stage == TaskStage::Cancelled && it.definition.options.is_replayable_if_cancelled(),
-            2 => it.stage.is_dead() && is_pinned(it.task, &all),
-            3 => it.stage.is_dead() && (it.definition.options.undoes_step || it.steps > 0),
-            4 => it.stage.is_dead() && it.unmet.is_some(),
-            _ => it.stage.is_dead(),
-        };
-        let dead = self.pick(|it| it.replay.is_none() && fits(it))?.task;
-        let Answer::Details(mut found) = self.state.query(&Query::Details(vec![dead], TaskPart::Input)) else {
-            return None;
-        };
-        let found = found.pop()??;
-        let mut replay = found.definition.into_replay(dead);
-        if let Some(unmet) = found.unmet {
-            let newest = |id| Some(all.iter().find(|it| it.task == id)?.replay.unwrap_or(id));
-            replay.plan.after = unmet.after.into_iter().filter_map(newest).collect();
-            replay.plan.any_end = unmet.any_end;
-        }
-        self.request(Operation::submit(vec![replay]))
-    }
-
-    fn change_job(&mut self) -> Option<Answer> {
-        let dice = &mut self.dice;
-        let name = JobRef::new(draws::name(dice), None);
-        let Ok(job) = JobView::try_from(self.state.query(&Query::Jobs(JobQuery::Job(name.clone())))) else {
-            let mut new = NewJob::new();
-            (new.settings, new.tasks) = (draws::job_settings(dice), dice.happens(300).then_some(4));
-            return self.request(Operation::Job(name, JobAction::Open(Box::new(new))));
-        };
-        let (total, is_open) = (job.counts.total(), !job.is_closed && job.stop.is_none());
-        let action = match dice.between(0, 23) {
-            0..=15 if is_open && total < job.expected.unwrap_or(2) => {
-                JobAction::Add { first: total + 1, tasks: draws::members(dice, 2) }
-            }
-            0..=12 if is_open => JobAction::Close { total },
-            8..=16 if job.counts.unfinished() < total => JobAction::Retry(Box::new(draws::job_retry(dice, &job))),
-            17 => JobAction::Configure(draws::job_settings(dice)),
-            18 => JobAction::Cancel,
-            19 => JobAction::Remove,
-            _ => return None,
-        };
-        self.request(Operation::Job(name, action))
     }
 
     /// Sends the request of a client or an operator about a task.
@@ -194,37 +181,11 @@ impl<'a> Generator<'a> {
         self.request(operation)
     }
 
-    fn configure(&mut self) -> Option<Answer> {
-        let (name, next) = (draws::name(&mut self.dice), UnixTime(self.date().0 + 5_000));
-        let operation = match self.dice.between(0, 14) {
-            0..=2 => Operation::Limit(draws::limit(&mut self.dice)),
-            3..=4 => Operation::Pause(PauseOperation::PauseKind(name)),
-            5 => Operation::Pause(PauseOperation::DrainKind(name)),
-            6 => Operation::Pause(PauseOperation::DrainWorker(NodeId(1))),
-            7 => Operation::Schedule(ScheduleOperation::Remove(name)),
-            8 => Operation::Schedule(ScheduleOperation::Pause(name)),
-            9 => Operation::Schedule(ScheduleOperation::Resume { name, next }),
-            10..=11 => Operation::Schedule(ScheduleOperation::Run(name)),
-            _ => {
-                let schedule = Box::new(draws::schedule(&mut self.dice));
-                Operation::Schedule(ScheduleOperation::Define { name, schedule, next })
-            }
-        };
-        self.request(operation)
-    }
-
-    /// Ends a pause, tells the date, and runs the schedules that are due.
-    fn tick(&mut self) -> Option<Answer> {
-        let Answer::Pauses(pauses) = self.state.query(&Query::Pauses) else { return None };
-        let workers = pauses.workers.into_iter().map(PauseOperation::ResumeWorker);
-        if let Some(resume) = pauses.kinds.into_keys().map(PauseOperation::ResumeKind).chain(workers).next() {
-            self.request(Operation::Pause(resume));
-        }
-        self.apply(Command::Date(self.date())).or_else(|| self.request(Operation::SetDate(self.date())));
-        let due = self.state.due_dates(self.date(), |_, _, _| None);
-        let DueDates { name, expected, dates: ticks, next, .. } = due.first()?.clone();
-        let old_form = Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next });
-        self.apply(Command::Ticks(due)).or_else(|| self.request(old_form))
+    /// Erases some tasks. The neighbour of an ended task may be live, or have no record.
+    fn erase(&mut self) -> Option<Answer> {
+        let TaskId(id) = self.pick(|it| it.stage.is_final())?.task;
+        let first = id - self.dice.between(0, 1);
+        self.request(Operation::Erase((first..=id).map(TaskId).collect()))
     }
 
     /// Ends the session of the client or of a worker.
@@ -243,20 +204,34 @@ impl<'a> Generator<'a> {
     fn grant(&mut self) -> Option<Answer> {
         let (session, mut state) = (self.worker()?, self.state.clone());
         let is_blind = self.dice.happens(120);
-        let view =
-            self.pick(|it| if is_blind { it.stage == TaskStage::Pending } else { state.is_queued(it.task) })?.view?;
-        let attempt = Attempt { task: view.id, number: view.attempts + 1 };
-        let grant = Command::Master(MasterCommand::Assign { attempt, session });
-        // Pauses and backoffs would fill the log with refusals.
+        let task = self.pick(|it| if is_blind { it.stage == TaskStage::Pending } else { state.is_queued(it.task) })?;
+        let attempt = Attempt { task: task.task, number: task.view?.attempts + 1 };
+        let grant = Command::Master(if task.definition.options.resources.gpus > 0 && self.version >= Version::V9 {
+            MasterCommand::AssignGpus { attempt, session, gpus: draws::gpu(&mut self.dice) }
+        } else {
+            MasterCommand::Assign { attempt, session }
+        });
+        // Pauses and backoffs would fill the log with refusals. But a refusal ends the standby of a task.
+        let is_on_standby = state.is_on_standby(task.task);
         let is_granted = state.apply(state.time(), &grant, &mut Vec::new()) == Answer::Ok;
-        if is_granted || is_blind { self.apply(grant) } else { None }
+        if is_granted || is_blind || is_on_standby { self.apply(grant) } else { None }
+    }
+
+    /// Lets an admitted task leave its permits to others.
+    fn pass_over(&mut self) -> Option<Answer> {
+        let state = self.state.clone();
+        let task = self.pick(|it| state.is_queued(it.task) && !it.definition.plan.limits.names.is_empty())?.task;
+        self.decide(MasterCommand::PassOver { task })
     }
 
     /// Takes the next step of a live attempt.
     fn work(&mut self) -> Option<Answer> {
         let (task, fence) = self.running()?;
+        let has_killed = self.tasks.iter().any(|it| it.task == task && it.deaths > 0);
         let dice = &mut self.dice;
-        let decision = match dice.between(0, 21) {
+        let decision = match dice.between(0, 26) {
+            // A task that has killed one worker often kills the next.
+            0..=14 if has_killed => MasterCommand::Release { task, fence, cause: ReleaseCause::Evidence },
             0..=7 => MasterCommand::Finish { task, fence, outcome: draws::outcome(dice) },
             8..=10 => MasterCommand::Release { task, fence, cause: draws::release_cause(dice) },
             11..=12 => {
@@ -271,15 +246,9 @@ impl<'a> Generator<'a> {
                 };
                 return self.request(Operation::Report { task, fence, report });
             }
-            _ => {
-                let (name, action) = draws::step(dice, fence);
-                let step =
-                    StepRecord::try_from(self.request(Operation::Step { task, name: name.into(), action })?).ok()?;
-                if step.kind == StepKind::Run || self.dice.happens(250) {
-                    return None;
-                }
-                MasterCommand::Finish { task, fence, outcome: Outcome::Suspended(Suspension::Wait(step.name)) }
-            }
+            15 => MasterCommand::Finish { task, fence, outcome: Outcome::Suspended(draws::pause(dice)) },
+            16 => MasterCommand::Finish { task, fence, outcome: Outcome::Suspended(draws::restart(dice)) },
+            _ => return self.take_step(task, fence),
         };
         self.decide(decision)
     }
@@ -319,6 +288,28 @@ impl<'a> Generator<'a> {
         assert_eq!(self.request(Operation::SetQuota(Quota(quota))), Some(Answer::Ok));
     }
 
+    /// Takes the quota of a prefix through a cycle: it is ample, nearly used up, and cleared.
+    fn set_prefix_quota(&mut self, phase: u16) {
+        let quotas = Vec::<PrefixQuota>::try_from(self.state.query(&Query::PrefixQuotas)).expect("the quotas");
+        let bytes = match phase % 4 {
+            1 => Some(1 << 20),
+            2 => quotas.first().map(|it| it.taken + self.dice.between(0, 2_000)),
+            _ => None,
+        };
+        self.request(Operation::SetPrefixQuota { prefix: draws::NAMES[0].into(), bytes });
+        self.ballast = 3_000 + usize::from(phase) * 1_000;
+        self.request(Operation::Put(Put::new(format!("{}{phase}", draws::NAMES[0]), "")));
+        self.ballast = 0;
+    }
+
+    /// Lets the standard `keep` time pass. Schedules are removed first, or their missed dates would fill the log.
+    fn let_records_linger(&mut self) {
+        for name in draws::NAMES.map(String::from) {
+            self.request(Operation::Schedule(ScheduleOperation::Remove(name)));
+        }
+        self.expire(STANDARD_KEEP.as_secs());
+    }
+
     /// Passes to a successor, with some tasks that it must hold.
     fn succeed(&mut self) {
         for _ in 0..4 {
@@ -343,13 +334,17 @@ impl<'a> Generator<'a> {
     }
 
     fn open(&mut self, node: NodeId) -> Option<Answer> {
-        let offer = Box::new(WorkerOffer {
-            kinds: draws::NAMES.into_iter().filter(|_| self.dice.happens(850)).map(String::from).collect(),
+        let mut offer = Box::new(WorkerOffer {
+            labels: [(draws::LABEL.into(), "v".into())].into(),
+            kinds: draws::KINDS.into_iter().filter(|_| self.dice.happens(850)).map(String::from).collect(),
             slots: self.dice.pick(&[1, 4]),
             resources: [("gpus", 2), ("r", 2)].into_iter().collect(),
             build: Some(Build { speaks: Version::NEWEST, release: "1".into() }),
             ..WorkerOffer::default()
         });
+        if self.version >= Version::V9 && self.dice.happens(400) {
+            draws::add_worker_facts(&mut self.dice, &mut offer);
+        }
         let (incarnation, ttl) = (Incarnation(self.log.len() as u64), draws::seconds(&mut self.dice, &[60, 600]));
         self.decide(MasterCommand::OpenNode { node, incarnation, offer, ttl })
     }
@@ -392,9 +387,11 @@ impl<'a> Generator<'a> {
             return None;
         }
         let entry = Entry { elapsed_ms: self.elapsed_ms, command, ballast: self.ballast };
+        let state = self.state.clone();
         let results = entry.apply(&mut self.state);
-        let before = std::mem::replace(&mut self.tasks, all_tasks(&self.state));
-        self.census.count(&entry.command, &results, &before, &self.tasks, self.state.time());
+        let tasks = std::mem::replace(&mut self.tasks, all_tasks(&self.state));
+        let before = Observation { state: &state, tasks: &tasks };
+        self.census.count(&entry.command, &results, before, Observation { state: &self.state, tasks: &self.tasks });
         self.log.push(Record::Entry(Box::new(entry), results.checksums()));
         self.elapsed_ms = self.dice.pick(&[0, 0, 10, 200]);
         Some(results.answer)

@@ -10,12 +10,14 @@
 //! 1. Add its new commands to `generator.rs`, and their effects to `census.rs`.
 //! 2. Check the release out, with this module in it.
 //! 3. Run `TENURE_LOGS=/tmp/RELEASE.logs cargo test -p tenure-protocol --test cluster released_logs -- --ignored`.
-//!    `TENURE_SEEDS` chooses the number of logs.
+//!    `TENURE_SEEDS` chooses the number of logs, and `TENURE_FIRST_SEED` the seed of the first one. Try other seeds if
+//!    a rare event is missing.
 //! 4. Add the file to this folder and to `RELEASES`.
 
 mod census;
 mod draws;
 mod generator;
+mod observation;
 
 use std::time::Duration;
 use std::{env, fs};
@@ -44,7 +46,8 @@ fn the_logs_of_releases_give_the_same_state_after_every_entry() {
 #[ignore = "writes the recording of a release"]
 fn record() {
     let (file, mut census) = (env::var("TENURE_LOGS").expect("TENURE_LOGS names a file"), Census::default());
-    let seeds = 0..crate::number("TENURE_SEEDS").unwrap_or(8);
+    let first = crate::number("TENURE_FIRST_SEED").unwrap_or(0);
+    let seeds = first..first + crate::number("TENURE_SEEDS").unwrap_or(10);
     let logs = Vec::from_iter(seeds.map(|seed| Generator::log(seed, &mut census)));
     fs::write(file, wire::encode(&logs, MAX_FILE).expect("short logs")).expect("a writable file");
     census.assert_complete();
@@ -143,7 +146,7 @@ fn outline(change: &ClusterChange) -> (String, Option<TaskId>) {
     let task = match change {
         Submitted(task, ..) | Due(task, ..) | HeldBack(task, ..) => Some(*task),
         Ended { task, .. } | Judged { task, .. } | Stopped { task, .. } => Some(*task),
-        Assigned(task, ..) | Undone(task, ..) | Readmitted(task, ..) => Some(task.id),
+        Assigned(task, ..) | Undone(task, ..) | Readmitted(task, ..) | Prioritized(task, ..) => Some(task.id),
         Pending { attempt, .. } => Some(attempt.task),
         Stopping(stopping, ..) => Some(stopping.attempt.task),
         Void { task, .. } => *task,
@@ -162,7 +165,7 @@ fn checksum(value: &impl Serialize) -> [u8; 2] {
     (crc32c::crc32c(&wire::encode(value, MAX_FILE).expect("a small value")) as u16).to_le_bytes()
 }
 
-const RELEASES: [&str; 1] = ["0.8.0"];
+const RELEASES: [&str; 2] = ["0.8.0", "0.9.0"];
 const PARTS: [&str; 6] = ["digest", "bytes", "next_expiry", "answer", "waiting", "changes"];
 /// The number of entries between two snapshots.
 const SNAPSHOT_EVERY: usize = 200;

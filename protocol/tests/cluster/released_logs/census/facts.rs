@@ -1,0 +1,79 @@
+//! Facts about tasks and steps. The census counts each when it becomes true.
+
+use protocol::access::EXEC;
+use protocol::state::bounds::MAX_DEATHS;
+use protocol::state::*;
+
+pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 42] {
+    let notice = task.definition.options.hook_for.as_deref();
+    let pauses_with = |text: &str| task.pause.as_ref().is_some_and(|pause| pause.why.contains(text));
+    let (options, wait) = (&task.definition.options, task.limit_wait.as_ref());
+    let awaits = |kind| task.awaited_step.as_ref().is_some_and(|step| step.kind == kind);
+    let state = task.view.as_ref().map(|view| &view.state);
+    [
+        ("task follows", task.plan.as_ref().is_some_and(|plan| !plan.after.is_empty())),
+        (
+            "task misses its deadline",
+            matches!(state, Some(TaskState::Failed { message, .. }) if message.contains("deadline")),
+        ),
+        ("task waits for a limit", wait.is_some_and(|it| !it.limits.is_empty())),
+        ("task waits for a key", wait.is_some_and(|it| it.running.is_some())),
+        ("task waits for its job", task.job_limit.is_some()),
+        ("task waits for a signal", awaits(StepKind::Signal)),
+        ("task waits for children", awaits(StepKind::Children)),
+        ("task sleeps", awaits(StepKind::Sleep)),
+        ("task pauses", task.pause.is_some()),
+        ("task awaits another", task.awaits.is_some()),
+        ("task is closing", task.is_closing),
+        ("task is held", task.is_held),
+        ("task is lost", task.stage == TaskStage::Lost),
+        ("task is the hook of a job", options.hook_for.as_ref().is_some_and(|it| it.job.is_some())),
+        ("task is the hook of a schedule", options.hook_for.as_ref().is_some_and(|it| it.schedule.is_some())),
+        ("task is scheduled", options.schedule.is_some()),
+        ("task undoes a step", options.undoes_step),
+        ("task resumes steps", options.resumes.is_some()),
+        ("task is the hook of a task", notice.is_some_and(|it| it.job.is_none() && it.schedule.is_none())),
+        ("task is the hook of a run without a worker", notice.is_some_and(|it| it.has_no_worker)),
+        ("task may read a failed one", notice.is_some_and(|it| it.may_read)),
+        ("task has an origin", options.origin.is_some()),
+        ("task has a retired once key", options.key_round > 0),
+        ("task lingers", options.is_lingering),
+        ("task has chosen the standard keep time", options.has_chosen_keep),
+        ("task has restarted", options.restarts > 0),
+        ("task is a run that has restarted", options.is_begun_run),
+        ("task goes on after many deaths", task.deaths >= MAX_DEATHS && !task.stage.is_final()),
+        ("task is patient", options.is_patient),
+        ("task has GPUs", !options.granted_gpus.is_empty()),
+        ("task has dead followers", !task.dead_followers.is_empty()),
+        ("task is delivered", task.is_delivered),
+        ("task waits for several steps", !task.also_awaited.is_empty()),
+        ("task rests after a try", awaits(StepKind::Run)),
+        ("task has queued signals", task.queued_signals > 0),
+        ("task needs a remedy", task.needs_resume),
+        ("task pauses at its result", pauses_with("--result")),
+        ("task pauses at its restart", pauses_with("--restart")),
+        ("task waits for a paused job", task.is_job_paused),
+        ("task is on standby", cluster.is_on_standby(task.task)),
+        ("task is a held child", task.is_held && options.is_child),
+        (
+            "task is a done command with its words",
+            task.definition.spec.kind == EXEC && task.stage == TaskStage::Done && task.input_start.is_some(),
+        ),
+    ]
+}
+
+pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 11] {
+    [
+        ("step has the detail of an error", step.error_detail.is_some()),
+        ("step is blamed", step.blamed_by.is_some()),
+        ("step is reached after its signal", step.reached_after.is_some()),
+        ("step has a winner", step.winner.is_some()),
+        ("step ends without a winner", !step.of.is_empty() && step.outcome == Some(StepOutcome::Elapsed)),
+        ("step is a taken signal", step.taken_by.is_some()),
+        ("step has an unread signal", step.unread_by.is_some()),
+        ("step takes a queued signal", step.queued_as.is_some()),
+        ("step has a failed try", step.tries > 0),
+        ("step has written keys", !step.written.is_empty()),
+        ("step shows its only child", step.only_child.is_some()),
+    ]
+}

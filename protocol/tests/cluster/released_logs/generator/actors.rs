@@ -1,0 +1,54 @@
+//! Calls with once keys to one durable actor. The client is also its host.
+
+use protocol::state::*;
+
+use super::Generator;
+use crate::released_logs::draws;
+use crate::released_logs::observation::actor;
+
+impl Generator<'_> {
+    /// Joins the hosts, handles a message, or calls the actor.
+    pub(super) fn drive_actor(&mut self) -> Option<Answer> {
+        let (kind, session) = (actor().kind, self.client.0);
+        let fetch = Fetch { kind: kind.clone(), session, known: Default::default(), after: [].into(), limit: 1 };
+        let Some(mut mail) =
+            Option::<Mail>::try_from(self.state.query(&Query::Actors(ActorQuery::Mail(fetch)))).ok()?
+        else {
+            let action = ShardAction::Join { count: kind.purpose.count()?, value: "n".into(), version: 1 };
+            return self.request(Operation::Shards(ShardOperation { set: kind, session, action }));
+        };
+        let Some(MessageBatch { key, fence, stamp, .. }) = mail.batches.pop().filter(|_| self.dice.happens(850)) else {
+            return self.call_actor();
+        };
+        let reports = vec![HostReport { key, fence, stamp, work: HostWork::Turns(self.turn()) }];
+        self.request(Operation::Actors(ActorOperation { kind, action: ActorAction::Report { session, reports } }))
+    }
+
+    /// Calls one of two methods, and confirms the reply to the previous call.
+    fn call_actor(&mut self) -> Option<Answer> {
+        let (ActorId { kind, key }, dice) = (actor(), &mut self.dice);
+        let (body, once) = (dice.pick(&[r#""m""#, r#"{"n":1}"#]).into(), Some(dice.between(0, 3).to_string().into()));
+        let messages = vec![NewMessage { body, is_call: true, once, keep: draws::seconds(dice, &[10, 120]) }];
+        let action = ActorAction::Send { key, messages, received: Vec::from_iter(self.call) };
+        let answer = self.request(Operation::Actors(ActorOperation { kind, action }))?;
+        if let Answer::Actors(ActorAnswer::Sent(Sent::Accepted(calls))) = &answer {
+            self.call = calls.first().copied();
+        }
+        Some(answer)
+    }
+
+    /// Returns a turn that fails, or that may await a task with the once key of a live one.
+    fn turn(&mut self) -> Turns {
+        if self.dice.happens(350) {
+            return Turns { results: vec![Err(ActorFailure::Failed("f".into()))], ..Turns::default() };
+        }
+        let mut turns = Turns { results: vec![Ok("o".into())], ..Turns::default() };
+        let live = self.pick(|it| !it.stage.is_final() && it.definition.spec.once_key.is_some());
+        if let Some(live) = live.filter(|_| self.dice.happens(400)) {
+            let (once_key, kind) = (live.definition.spec.once_key, draws::name(&mut self.dice));
+            let spec = TaskSpec { once_key, ..TaskSpec::new(kind, "") };
+            turns.effects = vec![TurnEffect::Submit(Box::new(spec)), TurnEffect::Await("e".into())];
+        }
+        turns
+    }
+}

@@ -1,0 +1,61 @@
+//! Steps of workflows, and the signals and remedies that clients send to them.
+
+use protocol::state::*;
+use protocol::types::{Fence, TaskId};
+
+use super::Generator;
+use crate::released_logs::draws;
+use crate::released_logs::observation::steps_of;
+
+impl Generator<'_> {
+    /// Changes a step for a live attempt. If the step waits, the attempt usually ends.
+    pub(super) fn take_step(&mut self, task: TaskId, fence: Fence) -> Option<Answer> {
+        let (name, action) = draws::step(&mut self.dice, fence);
+        let step = StepRecord::try_from(self.request(Operation::Step { task, name: name.into(), action })?).ok()?;
+        if (step.kind == StepKind::Run && !step.is_resting) || self.dice.happens(250) {
+            return None;
+        }
+        let has_signal = matches!(step.outcome, Some(StepOutcome::Value(_)));
+        let suspension = if has_signal && self.dice.happens(600) {
+            Suspension::pause(&step.name, "p")
+        } else if name != draws::SLEEP && self.dice.happens(250) {
+            let action = StepAction::Sleep { fence, until: When::In(draws::seconds(&mut self.dice, &[1, 5])) };
+            self.request(Operation::Step { task, name: draws::SLEEP.into(), action });
+            Suspension::Any(vec![step.name, draws::SLEEP.into()])
+        } else {
+            Suspension::Wait(step.name)
+        };
+        self.decide(MasterCommand::Finish { task, fence, outcome: Outcome::Suspended(suspension) })
+    }
+
+    /// Sends or queues a signal, also for a task that does not wait for it.
+    pub(super) fn signal(&mut self) -> Option<Answer> {
+        let wish = self.dice.between(0, 3);
+        let fits = |it: &TaskDetails| match wish {
+            0 => it.awaited_step.as_ref().is_some_and(|step| step.kind == StepKind::Signal),
+            1 => it.pause.is_some() && it.steps > 0,
+            _ => it.stage == TaskStage::Assigned,
+        };
+        let (task, value) = (self.pick(fits)?.task, self.dice.pick(&["v", "w"]).into());
+        let action = if self.dice.happens(600) {
+            StepAction::Send { id: self.dice.between(0, 2).to_string(), value }
+        } else {
+            StepAction::Signal(value)
+        };
+        self.request(Operation::Step { task, name: draws::SIGNAL.into(), action })
+    }
+
+    pub(super) fn remedy(&mut self) -> Option<Answer> {
+        let task = self.pick(|it| it.pause.is_some())?.task;
+        let step = self.pick_step(task).unwrap_or_else(|| "r".into());
+        let remedy = draws::remedy(&mut self.dice, step);
+        self.request(Operation::Remedy { task, remedy })
+    }
+
+    /// Picks the name of a step of a task.
+    pub(super) fn pick_step(&mut self, task: TaskId) -> Option<String> {
+        let steps = steps_of(&self.state, task);
+        let names = Vec::from_iter(steps.iter().map(|step| &step.name));
+        (!names.is_empty()).then(|| self.dice.pick(&names).clone())
+    }
+}
