@@ -70,7 +70,7 @@ struct Failure {
     ended: Ticket,
 }
 
-/// The context of the code of a [step](TaskCx::step): its key and its effects.
+/// The context of the code of a [step](super::task_cx::TaskCx::step): its key and its effects.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
