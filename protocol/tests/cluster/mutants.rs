@@ -249,24 +249,24 @@ fn options(bug: Bug, seed: u64) -> Options {
 /// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::CountsFromAnswer | Bug::WorksUntilTold | Bug::RaisesWithoutTheSilent => Some(11),
+        Bug::JudgesWithoutFence | Bug::CountsFromAnswer | Bug::RaisesWithoutTheSilent => Some(11),
+        Bug::GoodbyeNamesNothing => Some(14),
         Bug::PlacesTwice => Some(17),
         Bug::UnknownIsNo => Some(18),
-        Bug::HearsFormerNode => Some(19),
         Bug::StartsAfterDeadline => Some(23),
-        Bug::NeverReconciles | Bug::RaisesForOldRuns => Some(25),
+        Bug::NeverReconciles => Some(25),
+        Bug::OutlivesItsSession => Some(26),
+        Bug::ReadsBlindly => Some(33),
         Bug::AcceptsBelowPromise | Bug::AcceptsAlone => Some(41),
-        Bug::GoodbyeNamesNothing => Some(43),
+        Bug::RaisesForOldRuns => Some(47),
         Bug::ForgetsQuota | Bug::PurgesAssigned => Some(58),
-        Bug::OutlivesItsSession => Some(69),
-        Bug::ReadsBlindly => Some(70),
-        Bug::RefusalSpeaksForAll => Some(90),
         Bug::GoodbyeLosesAll => Some(98),
-        Bug::MarginBehindTheEnd => Some(128),
         Bug::FoundsOnMajority => Some(131),
         Bug::AwaitsOwnDisk => Some(137),
+        Bug::RefusalSpeaksForAll => Some(163),
+        Bug::AdmitsOldBuilds => Some(175),
+        Bug::HearsFormerNode => Some(225),
         Bug::FullForAll => Some(248),
-        Bug::AdmitsOldBuilds => Some(322),
         _ => None,
     }
 }
