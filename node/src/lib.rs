@@ -314,7 +314,7 @@ mod guides {
     struct Queue;
     #[doc = include_str!("../../docs/guide/tasks/retries.md")]
     struct Retries;
-    #[doc = include_str!("../../docs/guide/coordination/rights.md")]
+    #[doc = include_str!("../../docs/guide/coordination/primitives.md")]
     struct Rights;
     #[doc = include_str!("../../docs/guide/tasks/schedules.md")]
     struct Schedules;
