@@ -1,5 +1,9 @@
-//! Tenure runs a cluster of identical nodes inside your application. The nodes elect a master, detect crashes, run
-//! tasks, and provide locks and a key-value store. A write that the cluster has acknowledged is not lost.
+//! Tenure is a fault-tolerant coordination service and task queue. It gives a distributed application leader election,
+//! failure detection, group membership and replicated metadata, and it runs tasks, workflows and durable actors.
+//!
+//! This crate embeds Tenure in your application, so there is no separate server to operate. Your processes form a
+//! cluster of identical nodes, which replicate their state with Raft and elect one node as the *master*. A write that
+//! the cluster has acknowledged is not lost when a minority of the voting nodes fails.
 //!
 //! This program starts one node, runs one task, and prints `hello, world`:
 //!
@@ -22,64 +26,100 @@
 //! }
 //! ```
 //!
-//! A [`Node`] takes part in the cluster, and a [`Builder`] has its settings. A [`Client`] calls the cluster, inside a
-//! node or from another process ([`Client::connect`]).
+//! # A tour by subject
 //!
-//! # Primitives
+//! ## Run a node
+//!
+//! [`Node::builder`] returns a [`Builder`], on which you set the [data directory](Builder::data_dir), the
+//! [address](Builder::listen) and the [nodes to join](Builder::join), and register handlers. [`Builder::start`] returns
+//! the running [`Node`], and [`Node::shutdown`] stops it gracefully.
+//!
+//! All calls to the cluster go through a [`Client`]. Use [`Node::client`] inside a node, and [`Client::connect`] in any
+//! other process.
+//!
+//! ## Coordinate processes
 //!
 //! | primitive | call | purpose |
 //! |---|---|---|
-//! | [tasks](macro@task) | [`client.submit`](Client::submit) | work that nodes run and retry, until it has a result |
-//! | [steps](Step) | [`cx.step`](TaskCx::step) | tasks that go on where they stopped, sleep, get signals and have children |
-//! | [jobs](Job) | [`client.job`](Client::job) | many tasks under one name, with progress and results that outlive the client |
-//! | [limits](Limit) | [`client.set_limit`](Client::set_limit) | how many tasks with the same name run at once, or start in a time |
-//! | [schedules](Schedule) | [`client.set_schedule`](Client::set_schedule) | tasks at certain times, or at an interval |
-//! | [locks](LockGuard) | [`client.lock`](Client::lock) | one writer or any number of readers |
-//! | [elections](Election) | [`client.election`](Client::election) | one leader, which publishes a value |
-//! | [semaphores](Semaphore) | [`client.semaphore`](Client::semaphore) | a fixed number of permits |
-//! | [barriers](Barrier) | [`client.barrier`](Client::barrier) | a point at which processes wait for each other |
-//! | [groups](Group) | [`client.group`](Client::group) | a list of the processes that are present |
-//! | [queues](Queue) | [`client.queue`](Client::queue) | items that have one consumer at a time |
-//! | [one-time work](Once) | [`client.once`](Client::once) | one recorded success in the whole cluster |
-//! | [shards](Shards) | [`client.shards`](Client::shards) | a fixed number of parts, spread over the processes that are present |
-//! | [durable actors](actor::DurableActor) | [`client.actor`](Client::actor) | one actor for each key, with stored state |
-//! | singletons | `client.singleton` | a ractor actor that runs once in the cluster |
-//! | [counters](Counter) | [`client.counter`](Client::counter) | numbers that all clients can add to |
-//! | [keys](Kv) | [`client.kv`](Client::kv) | small values, with preconditions and transactions |
-//! | [watches](kv::Watch) | [`client.kv().watch`](Kv::watch) | changes of keys, as a stream |
-//! | [sessions](Session) | [`client.session`](Client::session) | keys and rights that end with their process |
-//! | [events](ClusterEvent) | [`client.events`](Client::events) | what has happened in the cluster, in causal order |
-//! | [members](Members) | [`node.members`](Node::members) | the nodes of the cluster, as one node sees them |
-//! | [fenced sinks](fenced) | [`fenced::File::open`] | storage that refuses writes of a former holder |
+//! | [`Election`] | [`Client::election`] | elect one leader, which publishes a value such as its address |
+//! | [`Group`] | [`Client::group`] | track which processes are alive |
+//! | [`Session`] | [`Client::session`] | detect failures: a dead process loses its locks and ephemeral keys |
+//! | [`LockGuard`] | [`Client::lock`] | admit one writer, or any number of readers |
+//! | [`Semaphore`] | [`Client::semaphore`] | share a fixed number of permits |
+//! | [`Barrier`] | [`Client::barrier`] | make processes wait for each other |
+//! | [`Queue`] | [`Client::queue`] | hand each item to one consumer at a time |
+//! | [`Once`] | [`Client::once`] | do some work until one success is recorded for the whole cluster |
+//! | [`Shards`] | [`Client::shards`] | distribute a fixed number of shards among the live processes |
 //!
-//! A lock or another right comes with a [`Guard`], which stops work before another process gets the right. To test an
-//! application, start a cluster in the test: see [`testing`].
+//! A process holds a lock or another primitive through a [`Guard`], which stops the protected work before another
+//! process is granted the primitive. Each grant also has a fencing token, a [`Fence`]. The module [`fenced`] uses it to
+//! protect files, databases and services from late writes of a former holder. In names such as [`RightId`], a *right*
+//! is any of these primitives that a session can hold.
+//!
+//! ## Store keys
+//!
+//! [`Client::kv`] returns the replicated key-value store, [`Kv`], which is meant for small values. It has
+//! [compare-and-swap](Kv::cas), [transactions](Kv::txn), and [watches](Kv::watch) that stream the changes of keys.
+//! [`Client::tree`] shows the same keys as a hierarchy, and [`Client::counter`] returns an atomic counter.
+//!
+//! ## Run tasks and workflows
+//!
+//! [`#[task]`](macro@task) defines a task type, and [`Builder::task`] registers it on a node. [`Client::submit`]
+//! submits a task, which the cluster runs and retries, and returns a [`Handle`] for its result. In the names of
+//! parameters and fields, `kind` is the task type.
+//!
+//! * [`Submit`] has the options of a submission, such as retries and the idempotency key.
+//! * [`TaskCx::step`] turns a task into a durable workflow, which resumes after its last completed [`Step`]. A workflow
+//!   can sleep, wait for a [`Signal`] and start [`Children`].
+//! * [`Client::job`] groups many tasks under one name. The progress and results of a [`Job`] outlive the client.
+//! * [`Client::set_schedule`] runs a task at certain times, or at an interval.
+//! * [`Client::set_limit`] limits the concurrency or the rate of tasks.
+//! * [`DeadTasks`] is the dead-letter queue, which holds the tasks that failed permanently.
+//!
+//! ## Use actors
+//!
+//! A [durable actor](actor::DurableActor) has a key, a mailbox and a state that the cluster stores. Define it with
+//! [`#[actor]`](macro@actor), host it with [`Builder::actor`], and call it with [`Client::to`]. A *singleton* is a ractor
+//! actor that runs on one node of the cluster at a time: see `Builder::singleton` and `Client::singleton`.
+//!
+//! ## Operate a cluster
+//!
+//! * [`Builder::http`] serves the HTTP API, the web UI and the metrics.
+//! * [`Builder::secret_file`] encrypts the traffic between nodes, and [`Client::create_token`] authorises HTTP clients.
+//! * [`Client::status`] summarises the state, and [`Client::events`] reports what has happened, in causal order.
+//! * [`Node::members`] lists the nodes of the cluster, as one node sees them.
+//! * [`Client::quota`] shows how much memory the data uses.
+//!
+//! ## Test an application
+//!
+//! [`testing::TestCluster`] runs several nodes inside a test. The test can kill and pause nodes, partition the network
+//! and skew clocks. With [`Register`], the application and its tests share the code that registers handlers.
 //!
 //! # Features
 //!
-//! The feature `cli` is on by default. It adds the command line `tenure`, which an application does not need. To leave
-//! it out, set `default-features = false`.
+//! | feature | default | effect |
+//! |---|---|---|
+//! | `cli` | on | builds the `tenure` command, which an application does not need |
+//! | `ractor-0-16` | on | adds singletons, whose API uses types from that version of ractor |
+//! | `otel` | off | makes one OpenTelemetry trace of each task, from submission to result: see `Builder::traces` |
+//! | `s3` | off | lets [`Builder::store`] name an S3 bucket |
 //!
-//! The feature `ractor-0-16` is on by default, too. It adds singletons, whose interface has types of that version of ractor.
-//!
-//! The feature `otel` makes one OpenTelemetry trace of each task, from its submission to its result: see `Builder::traces`.
-//!
-//! The feature `s3` lets [`Builder::store`] name a bucket.
+//! To leave out the default features, set `default-features = false`.
 //!
 //! # Errors
 //!
-//! | error | meaning | reaction |
+//! | error | meaning | what to do |
 //! |---|---|---|
-//! | [`StartError`] | the node did not start, or the client did not connect | follow the hint in its text |
-//! | [`Error::NoQuorum`] | no answer in time: there is no majority or no master | repeat the call; see the note below |
-//! | [`Error::Busy`] | too many calls or tasks are in progress | wait for some of them; see [`Client::explain`] |
-//! | [`Error::Held`] | the right is not free | wait longer ([`Acquire::wait`]), or do without it |
-//! | [`Error::NotHeld`], [`Lost`] | the right or its session has ended | stop the work, and claim the right again |
-//! | [`Error::Conflict`] | the key has changed | read it again |
-//! | [`Error::Task`] | the task ended without a result | see [`TaskEnd`] |
+//! | [`StartError`] | the node did not start, or the client did not connect | follow the hint in its message |
+//! | [`Error::NoQuorum`] | no response in time: there is no majority or no master | retry, but see the note below |
+//! | [`Error::Busy`] | too many calls or tasks are in progress | wait until some finish; see [`Client::explain`] |
+//! | [`Error::Held`] | the lock or other primitive is not free | wait longer ([`Acquire::wait`]), or do without it |
+//! | [`Error::NotHeld`], [`Lost`] | the primitive or its session was lost | stop the work, and acquire it again |
+//! | [`Error::Conflict`] | the key has changed | read the key again |
+//! | [`Error::Task`] | the task finished without a result | see [`TaskEnd`] |
 //!
-//! If [`Error::maybe_applied`] returns true, the call may have been executed in spite of the error. Then check the
-//! result before you repeat the call.
+//! If [`Error::maybe_applied`] returns true, the call may have been executed in spite of the error. In that case, check
+//! the result before you retry.
 //!
 //! # In an application
 //!
@@ -88,7 +128,7 @@
 //! * The library installs neither a `tracing` subscriber nor a `metrics` recorder. The application does that. A good
 //!   filter for the log is `info,ractor=warn,ractor_cluster=error,membership=error`.
 //!
-//! See also `docs/guide/languages/rust.md`, and `examples/service`, which is a service with three copies.
+//! See also `docs/guide/languages/rust.md`, and `examples/service`, which is a service with three replicas.
 
 #[doc(hidden)]
 pub mod cluster;
@@ -110,7 +150,8 @@ mod zookeeper;
 #[doc(inline)]
 pub use api::diagnostic;
 pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, ReasonCode};
-/// Makes a durable actor of an `impl` block. Each method has its own arguments and reply.
+/// Defines a durable actor from an `impl` block. Each method handles one type of message, and has its own arguments
+/// and reply.
 ///
 /// ```
 /// struct Visits;
@@ -132,15 +173,17 @@ pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, Rea
 /// # Ok(()) }
 /// ```
 ///
-/// * `KIND`, `State`, `VERSION`, `TIMEOUT`, `RETRY` and `upgrade` are those of [`DurableActor`](actor::DurableActor).
-/// * Clients reach the `pub` functions. Only actors and timers reach those with `#[internal]`.
+/// * `KIND`, `State`, `VERSION`, `TIMEOUT`, `RETRY` and `upgrade` have the same meaning as in
+///   [`DurableActor`](actor::DurableActor).
+/// * Clients can call the `pub` methods. Only actors and timers can call the methods that are marked `#[internal]`.
 /// * A method takes `&self`, and may be `async`. It may take references to the state and the [`Turn`](actor::Turn), and
 ///   an `#[answer]` from [`Pending::then`](actor::Pending::then). Its other parameters are the arguments.
-/// * An argument travels as JSON under its name, without a leading `_`. It takes `#[serde(..)]`.
-/// * It returns a reply, or a `Result`. The error is a rejection of your own type, an [`ActorError`](actor::ActorError),
-///   or a [`MethodError`](actor::MethodError) for both.
+/// * Each argument is sent as a JSON field with the parameter's name, without a leading `_`. A parameter may have
+///   `#[serde(..)]` attributes.
+/// * A method returns a reply or a `Result`. The error type is your own type for rejections, an
+///   [`ActorError`](actor::ActorError) for failures, or a [`MethodError`](actor::MethodError) for both.
 ///
-/// The macro goes by the name `Result`, and the compiler refuses an alias with another name:
+/// The macro recognises a `Result` by its name, so an alias with another name does not compile:
 ///
 /// ```compile_fail,E0080
 /// # struct Door;
@@ -154,19 +197,19 @@ pub use api::types::{Budget, Explanation, Placement, PlacementGroup, Reason, Rea
 /// }
 /// ```
 pub use macros::actor;
-/// Turns an `async fn` into a kind of task.
+/// Turns an `async fn` into a task type.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
 ///
-/// /// Takes its input and, first and only if it wants to, the context of its attempt.
+/// /// The first parameter may be the context of the attempt. The other parameters are the input.
 /// #[task]
 /// async fn repeat(cx: &TaskCx, word: String, times: usize) -> Result<String, TaskError> {
 ///     cx.effects().add("repeated", 1)?;
 ///     Ok(word.repeat(times))
 /// }
 ///
-/// /// Submitted by another name, which stays when the function is renamed. Any error is worth another attempt.
+/// /// An explicit name stays the same when the function is renamed. Any error causes a retry.
 /// #[task(name = "clock.tick")]
 /// async fn tick() -> std::io::Result<()> {
 ///     std::fs::write("tick", "tock")
@@ -189,10 +232,11 @@ pub use macros::actor;
 /// type. [`TaskCx`] describes the attempt, and [`Handle`] waits for the result.
 ///
 /// Inputs and output are sent as JSON. Their types are owned and implement the traits of `serde`. The error is a
-/// [`TaskError`], one of `anyhow`, a boxed error or any other error type. A generic handler implements [`TaskHandler`] itself.
+/// [`TaskError`], an `anyhow` error, a boxed error or any other error type. For a generic handler, implement
+/// [`TaskHandler`] by hand.
 ///
-/// A parameter such as `#[state] pool: &Pool` is no input, but a value that all attempts share. Nodes run such a task after
-/// [`register(repeat::with(pool))`](Builder::register).
+/// A parameter such as `#[state] pool: &Pool` is not part of the input. It is a value that all attempts share.
+/// Register such a task with [`register(repeat::with(pool))`](Builder::register).
 pub use macros::task;
 pub use protocol::access::{Access, ClientRole};
 pub use protocol::events::{ClusterEvent, EventId, EventPage};

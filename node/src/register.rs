@@ -8,7 +8,8 @@ use sdk::handler::task::{RawHandler, TaskHandler};
 use crate::node::builder::Builder;
 use crate::testing;
 
-/// A builder that takes handlers. With it, one list serves an application and its tests.
+/// A builder on which handlers can be registered. The builders of a node and of a test cluster both implement this
+/// trait, so an application and its tests can share one function that registers all handlers.
 ///
 /// ```
 /// # use tenure::prelude::*;
@@ -21,19 +22,19 @@ use crate::testing;
 /// let cluster = shop(tenure::testing::TestCluster::builder());
 /// ```
 pub trait Register: sealed::Sealed {
-    /// Runs tasks of this kind. See [`Builder::task`].
+    /// Registers a task type. See [`Builder::task`].
     #[must_use]
     fn task<H: TaskHandler + Default>(self) -> Self;
 
-    /// Runs tasks of this handler's kind. See [`Builder::register`].
+    /// Registers a handler for its task type. See [`Builder::register`].
     #[must_use]
     fn register<H: TaskHandler>(self, handler: H) -> Self;
 
-    /// Runs tasks whose input and output are bytes. See [`Builder::register_raw`].
+    /// Registers a handler whose input and output are raw bytes. See [`Builder::register_raw`].
     #[must_use]
     fn register_raw(self, kind: impl Into<String>, handler: impl RawHandler) -> Self;
 
-    /// Hosts durable actors of this kind. See [`Builder::actor`].
+    /// Hosts durable actors of this type. See [`Builder::actor`].
     #[must_use]
     fn actor<A: DurableActor>(self, actor: A) -> Self;
 
@@ -46,7 +47,7 @@ pub trait Register: sealed::Sealed {
         make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self;
 
-    /// Sets the number of attempts that a node runs at once. See [`Builder::slots`].
+    /// Sets the number of attempts that a node runs concurrently. See [`Builder::slots`].
     #[must_use]
     fn slots(self, slots: u32) -> Self;
 

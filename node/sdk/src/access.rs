@@ -10,9 +10,10 @@ use security::Token;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
+/// # Access tokens
 impl Client {
-    /// Creates a token, which gives these permissions to the HTTP clients that send it. The cluster stores only its hash,
-    /// so the token cannot be shown again. With `ttl`, it expires after this time.
+    /// Creates an access token, which gives these permissions to the HTTP clients that send it. The cluster stores only
+    /// its hash, so the token cannot be shown again. With `ttl`, it expires after this time.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -28,8 +29,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if there is already a token of this name, or while a node of an earlier release is in the
-    /// cluster; see [`Error`].
+    /// [`Error::Invalid`] if there is already a token of this name, or if a node of the cluster is too old to support
+    /// this call; see [`Error`].
     pub async fn create_token(
         &self,
         name: impl Into<String>,
@@ -43,13 +44,13 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Error> {
         self.tokens_with(None).await
     }
 
-    /// Revokes the token with this name. Nodes that reach a majority refuse it at once, and other nodes within five
-    /// minutes.
+    /// Revokes the token with this name. Nodes that reach a majority reject the token immediately, and other nodes
+    /// reject it within five minutes.
     ///
     /// # Errors
     ///

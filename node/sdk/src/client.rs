@@ -39,7 +39,10 @@ use crate::error::{self, Error};
 use crate::handler::outputs::{StoredAnswer, StoredQuestion};
 use crate::handler::slot::Slot;
 
-/// A client of the cluster. Cheap to clone.
+/// A client of the cluster, through which an application submits tasks, coordinates processes and stores keys.
+///
+/// Inside a node, get a client from [`Node::client`](struct.Node.html#method.client). In any other process, use
+/// [`Client::connect`]. A client is cheap to clone.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -56,6 +59,20 @@ use crate::handler::slot::Slot;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Methods by subject
+///
+/// | subject | main methods |
+/// |---|---|
+/// | connections | [`connect`](Self::connect), [`connect_with`](Self::connect_with), [`connect_with_secret`](Self::connect_with_secret), [`timeout`](Self::timeout), [`stale`](Self::stale) |
+/// | leader election and locks | [`election`](Self::election), [`lock`](Self::lock), [`semaphore`](Self::semaphore) |
+/// | membership and failure detection | [`group`](Self::group), [`session`](Self::session), [`members`](Self::members), [`shards`](Self::shards) |
+/// | other coordination primitives | [`barrier`](Self::barrier), [`queue`](Self::queue), [`once`](Self::once) |
+/// | keys and counters | [`kv`](Self::kv), [`tree`](Self::tree), [`counter`](Self::counter) |
+/// | tasks | [`submit`](Self::submit), [`job`](Self::job), [`set_schedule`](Self::set_schedule), [`set_limit`](Self::set_limit), [`tasks`](Self::tasks) |
+/// | actors | [`to`](Self::to), [`actor`](Self::actor), [`actors`](Self::actors), `singleton`, `call_singleton` |
+/// | monitoring | [`status`](Self::status), [`events`](Self::events), [`nodes`](Self::nodes), [`sessions`](Self::sessions), [`rights`](Self::rights), [`explain`](Self::explain) |
+/// | administration | [`quota`](Self::quota), [`set_quota`](Self::set_quota), [`create_token`](Self::create_token), [`revoke_token`](Self::revoke_token), [`end_session`](Self::end_session) |
 #[derive(Clone)]
 pub struct Client {
     backend: Arc<dyn Backend>,
@@ -119,6 +136,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 }
 
+/// # Call options, cluster status and quotas
 impl Client {
     #[doc(hidden)]
     pub fn new(backend: Arc<dyn Backend>, profile: Profile) -> Self {
@@ -142,8 +160,9 @@ impl Client {
         Self { slot, ..self }
     }
 
-    /// Returns a client that reads the state of the asked node, even if there is no quorum. Newer writes may be
-    /// missing. This client cannot write, because a decision based on an old answer may be wrong.
+    /// Returns a client for stale reads: it reads the local state of the node that it contacts, even if there is no
+    /// quorum. The newest writes may be missing. This client cannot write, because a decision based on stale data may
+    /// be wrong.
     #[must_use]
     pub fn stale(mut self) -> Self {
         self.consistency = Consistency::Stale;
@@ -189,28 +208,28 @@ impl Client {
         Ok(self.read(Query::NewestTasks { before, limit }).await?.try_into()?)
     }
 
-    /// Returns the quota and how much of it is taken, in bytes. The quota limits the memory that tasks, keys, rights
-    /// and counters may take together on every node that holds them.
+    /// Returns the quota and how much of it is in use, in bytes. The quota limits the total memory that tasks, keys,
+    /// coordination primitives and counters may use on each node that stores them.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
     pub async fn quota(&self) -> Result<Room, Error> {
         Ok(self.read(Query::Room).await?.try_into()?)
     }
 
-    /// Sets the quota, in bytes: 64 MiB to 1 TiB. Every node that holds the data needs this much memory for it. If more
-    /// is taken already, nothing is removed, but nothing can be added.
+    /// Sets the quota, in bytes, from 64 MiB to 1 TiB. Every node that stores the data needs this much memory for it.
+    /// If the data is already larger than the new quota, nothing is removed, but nothing can be added.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the quota is too small or too large, or while a node of an earlier release is in the
-    /// cluster; see [`Error`].
+    /// [`Error::Invalid`] if the quota is out of range, or if a node of the cluster is too old to support this call;
+    /// see [`Error`].
     pub async fn set_quota(&self, bytes: u64) -> Result<(), Error> {
         Ok(self.write(Operation::SetQuota(Quota(bytes))).await?.try_into()?)
     }
 
-    /// Lists the prefixes that have a quota of their own, and how much of it is taken.
+    /// Lists the prefixes that have a quota of their own, and how much of each quota is in use.
     ///
     /// # Errors
     ///
@@ -219,18 +238,20 @@ impl Client {
         Ok(self.read_if_known::<Vec<PrefixQuota>>(Query::PrefixQuotas).await?.unwrap_or_default())
     }
 
-    /// Limits the bytes of the tasks, jobs and keys whose names begin with a prefix. `None` clears the limit.
+    /// Limits the total size, in bytes, of the tasks, jobs and keys whose names begin with a prefix. `None` clears the
+    /// limit.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the prefix is empty or overlaps another one with a quota, if 256 have one already, or
-    /// before cluster version 9; see [`Error`].
+    /// [`Error::Invalid`] if the prefix is empty or overlaps another one with a quota, if 256 prefixes already have a
+    /// quota, or if the cluster is too old to support this call; see [`Error`].
     pub async fn set_prefix_quota(&self, prefix: impl Into<String>, bytes: Option<u64>) -> Result<(), Error> {
         Ok(self.write(Operation::SetPrefixQuota { prefix: prefix.into(), bytes }).await?.try_into()?)
     }
 
-    /// Returns a report about an error of this client, for users. If a submission failed with [`Error::Busy`] because
-    /// the cluster is full, the report says how many tasks wait, and how much room they take.
+    /// Turns an error of this client into a diagnostic that can be shown to users. If a submission failed with
+    /// [`Error::Busy`] because the cluster is full, the diagnostic says how many tasks are waiting and how much of the
+    /// quota they use.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -265,7 +286,7 @@ impl Client {
         Ok(self.read(Query::Nodes).await?.try_into()?)
     }
 
-    /// Returns counts over the whole state, its revision and its hash.
+    /// Returns a summary of the replicated state: counts of its contents, its revision and its hash.
     ///
     /// # Errors
     ///
@@ -283,8 +304,9 @@ impl Client {
         Ok(self.read(Query::Sessions { after, limit }).await?.try_into()?)
     }
 
-    /// Lists the rights that are in use, ordered by kind and name, at most `limit`. If `after` is given, the list
-    /// begins behind it.
+    /// Lists at most `limit` of the locks, elections and other coordination primitives that are in use, ordered by type
+    /// and name. The API calls these primitives *rights*. To get the next page, pass the id of the last entry as
+    /// `after`.
     ///
     /// # Errors
     ///
@@ -293,7 +315,8 @@ impl Client {
         Ok(self.read(Query::Rights { after, limit }).await?.try_into()?)
     }
 
-    /// Ends any client session at once, and with it everything that the session owns.
+    /// Ends a client session immediately, even if it belongs to another process. This releases the session's locks and
+    /// other primitives, and deletes its ephemeral keys.
     ///
     /// # Errors
     ///

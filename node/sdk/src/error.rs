@@ -38,7 +38,7 @@ use crate::step_refusal::StepRefusal;
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No node could answer in time: there was no quorum or no master. The client has already retried the call until
+    /// No node could respond in time: there was no quorum or no master. The client has already retried the call until
     /// its deadline.
     #[error("no answer within {waited:.1?}: no quorum, or no master at the moment")]
     NoQuorum {
@@ -52,7 +52,7 @@ pub enum Error {
     /// No node accepted this client: the cluster's name is wrong, or the addresses belong to another cluster.
     #[error("no node accepts this client: {0}")]
     NotLetIn(String),
-    /// The precondition of the write does not hold.
+    /// The precondition of the write is not met. For example, another client has changed the key since it was read.
     #[error("conflict: the key is at revision {current}")]
     Conflict {
         /// The current revision of the key; zero if there is no such key.
@@ -73,28 +73,28 @@ pub enum Error {
     /// There is no such session: it has ended, or never existed.
     #[error("there is no session {0}")]
     NoSession(SessionId),
-    /// There is no such task or key.
+    /// The task or key does not exist.
     #[error("not found")]
     NotFound,
-    /// The task has ended already.
+    /// The task has already finished.
     #[error("the task has ended already")]
     Ended,
-    /// The right is not free, or other clients wait for it.
+    /// The lock or other primitive is held by another claim, or other clients are waiting for it.
     #[error("the lock or other right is not free: {}", newest_holder(*fence))]
     Held {
-        /// The fence of the newest grant; zero if the right has no holder.
+        /// The fencing token of the newest grant, or zero if there is no holder.
         fence: Fence,
     },
-    /// The right is not held under this claim: it was not granted yet, or it has ended.
+    /// This claim does not hold the lock or other primitive: it has not been granted yet, or it was released or lost.
     #[error("this client does not hold the lock or other right: {}", newest_holder(*current))]
     NotHeld {
-        /// The fence of the newest grant; zero if the right has no holder.
+        /// The fencing token of the newest grant, or zero if there is no holder.
         current: Fence,
     },
-    /// The `Once` is settled: its outcome is recorded and will not change.
+    /// The `Once` is settled, which means that its outcome is recorded and will not change.
     #[error("the outcome is recorded already")]
     Settled,
-    /// Too many calls are in progress, or too many tasks have not ended. Wait for some of them.
+    /// Too many calls are in progress, or too many tasks are unfinished. Retry when some of them have finished.
     /// [`Client::explain`](crate::client::Client::explain) says how many there are.
     #[error("too many calls or tasks are in progress: {}", limits_of_calls())]
     Busy,
@@ -103,16 +103,16 @@ pub enum Error {
     TooLarge {
         /// The actual size, in bytes, or the number of tasks, labels or steps.
         len: u64,
-        /// The greatest allowed one.
+        /// The maximum that is allowed, in the same unit.
         limit: u64,
     },
-    /// The values are invalid. A retry would fail, too.
+    /// The request has invalid values, so a retry would fail, too.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     Invalid(String),
-    /// A limit of the cluster is reached. The text says which one.
+    /// The cluster has reached its quota or another limit. The message names the limit.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     Quota(String),
-    /// The task ended without a result.
+    /// The task finished without a result: it failed, was cancelled or was lost.
     #[error("the task {0}")]
     Task(TaskEnd),
     /// A value could not be encoded or decoded.
@@ -127,20 +127,20 @@ pub enum Error {
         /// The reason why the other tasks are not recorded.
         why: Box<Error>,
     },
-    /// The client may not do this. The text says which role is needed, or which names are allowed.
+    /// The client is not allowed to do this. The message says which role is needed, or which names are allowed.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     Denied(String),
     /// The actor did not handle the message. A durable actor has changed nothing.
     #[error("{0}")]
     Actor(ActorFailure),
-    /// The actor is busy. The message was not stored.
+    /// The actor's mailbox is full. The message was not stored.
     #[error("the actor is busy: {} messages wait in its mailbox", grouped(MAX_MAILBOX.into()))]
     MailboxFull,
-    /// No node hosts the kind of actor with this name. The message was not sent.
+    /// No node hosts the actor type with this name. The message was not sent.
     #[error("no node hosts actors of the kind `{}`", .0.escape_debug())]
     NoHost(String),
-    /// The cluster has accepted the message, but no reply has come. A durable actor has handled it, or will. A singleton
-    /// may have ended with it.
+    /// The cluster accepted the message, but no reply arrived. A durable actor has handled the message or will handle
+    /// it later. A singleton may have stopped before it replied.
     #[error("the message was accepted, but no reply has come")]
     NoReply {
         /// The time that the client waited.
@@ -149,16 +149,17 @@ pub enum Error {
     /// The actor has handled the message, but this code cannot decode the reply.
     #[error("the actor has handled the message, but its reply cannot be read: {}", abridged(.0, MAX_REFUSAL))]
     UnreadableReply(String),
-    /// The node that has the output of a command does not answer. The output can be read if the node returns.
+    /// The node that stores the output of a command does not respond. The output can be read again if the node returns.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     OutputUnavailable(String),
-    /// The whole output of a command is not stored: its file is removed or damaged, or its worker has cut it.
+    /// The complete output of a command is not available: its file was removed or damaged, or the worker truncated it.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     OutputLost(String),
-    /// The request does not fit the job as it is.
+    /// The request conflicts with the current state of the job.
     #[error("{0}")]
     Job(JobRefusal),
-    /// The retry of a job has failed midway. Another one takes the remaining tasks, and those that have failed again.
+    /// The retry of a job failed midway. Retrying the job again covers the remaining tasks, and the tasks that have
+    /// failed again in the meantime.
     #[error("the retry was interrupted after {count} tasks: {why}")]
     PartlyRetried {
         /// The number of tasks that certainly run again.
@@ -171,7 +172,7 @@ pub enum Error {
     Step(StepRefusal),
 }
 
-/// The way in which a task ended without a result.
+/// The reason why a task finished without a result.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -187,13 +188,13 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TaskEnd {
-    /// The task failed, and no retry follows.
+    /// The task failed permanently, and will not be retried.
     #[error("failed: {0}")]
     Failed(String),
     /// A client cancelled the task.
     #[error("was cancelled: {0}")]
     Cancelled(String),
-    /// The task may run only once, and its worker vanished. It may or may not have run.
+    /// The worker of an at-most-once task was lost. The task may or may not have run, and it is not retried.
     #[error("is lost: its worker was lost, and it must not run twice")]
     Lost,
 }

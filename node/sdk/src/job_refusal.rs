@@ -6,13 +6,13 @@ use protocol::state::{Refusal, RefusalCode};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobRefusal {
-    /// The job with this name has another id.
+    /// The job was replaced: the job that has this name has a different id.
     #[error("the job was removed, and another one has its name")]
     Replaced,
     /// The job was created with another signature.
     #[error("the job exists with another command or other options: its signature differs")]
     OtherSignature,
-    /// The job has a task with this number, but with another kind or input.
+    /// The job already has a task with this number, but with a different task type or input.
     #[error("the input has changed: task {0} differs from the one that the job has")]
     OtherTask(u64),
     /// The job has or expects this number of tasks, and the request has more or fewer.

@@ -23,7 +23,7 @@ use crate::handler::outputs::{StoredAnswer, StoredQuestion};
 use crate::os::process_watch::{Look, WatchClient};
 use crate::start;
 
-/// Settings for a client outside the cluster's nodes. See [`Client::connect_with`].
+/// Settings for a client in a process that is not a node. See [`Client::connect_with`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -43,15 +43,16 @@ use crate::start;
 pub struct ClientSettings {
     /// The cluster's name.
     pub cluster: String,
-    /// The addresses at which nodes listen for links. One reachable node is enough. With several, the client survives
+    /// The `listen` addresses of some nodes. One reachable node is enough. With several addresses, the client survives
     /// the loss of a node.
     pub nodes: Vec<String>,
-    /// The timers of the cluster.
+    /// The timing profile of the cluster.
     pub profile: Profile,
-    /// Allows addresses outside this machine although traffic is not encrypted.
+    /// Allows connections to other machines although the traffic is not encrypted.
     pub insecure: bool,
 }
 
+/// # Connecting to a cluster
 impl Client {
     /// Connects a process that is not a node to a cluster. `nodes` are the `listen` addresses of nodes, not their HTTP
     /// addresses.
@@ -71,7 +72,7 @@ impl Client {
             .await
     }
 
-    /// Connects with other timers, or to nodes on other machines.
+    /// Connects with explicit settings. Use this for another timing profile, or for nodes on other machines.
     ///
     /// # Errors
     ///
@@ -80,8 +81,9 @@ impl Client {
         Self::open(settings, None).await
     }
 
-    /// Connects to nodes that have a secret. `file` is a copy of their file ([`Builder::secret_file`]). The client reads
-    /// it again when it has changed, so it goes on when the secret is replaced.
+    /// Connects to a cluster that is protected by a secret. `file` is a copy of the nodes' secret file
+    /// ([`Builder::secret_file`]). The client reloads the file when it changes, so it keeps working when the secret is
+    /// rotated.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -96,7 +98,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// See [`Client::connect`]. Also if the file cannot be used.
+    /// See [`Client::connect`]. The call also fails if the file cannot be used.
     ///
     /// [`Builder::secret_file`]: struct.Builder.html#method.secret_file
     pub async fn connect_with_secret(settings: ClientSettings, file: impl Into<PathBuf>) -> Result<Self, StartError> {

@@ -22,31 +22,31 @@ use protocol::state::{Refusal, RefusalCode};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepRefusal {
-    /// The task has a step of another kind with this name.
+    /// The task already has a step with this name, but of a different type.
     OtherKind,
     /// The signal was sent before, with another value.
     SignalDiffers,
     /// The wait for the signal has timed out.
     SignalLate,
-    /// The task has all the steps that it may have.
+    /// The task has reached the maximum number of steps.
     ManySteps,
-    /// The value has this number of bytes, which is too high.
+    /// The value is too large. The field is its size in bytes.
     LargeValue(u64),
-    /// The values of all steps of the task would have this number of bytes, which is too high.
+    /// The values of all steps of the task would be too large together. The field is their total size in bytes.
     LargeValues(u64),
-    /// The steps of the task have all the undo tasks that they may have.
+    /// The task has reached the maximum number of undo tasks (compensations) for its steps.
     ManyUndos,
-    /// The step would have this number of children, which is too high.
+    /// The step would have too many children. The field is their number.
     ManyChildren(u64),
-    /// A wait names no event, too many, one twice, or itself.
+    /// The list of events to wait for is empty or too long, names an event twice, or names the wait itself.
     Sources,
     /// The queue of the task's signals is full.
     ManySignals,
     /// The task cannot be resumed, because it is not paused.
     NotPaused,
-    /// The remedy does not fit the step that it names.
+    /// The remedy cannot be applied to the step that it names.
     UnfitRemedy,
-    /// A member of a job, or a child, would get another input.
+    /// The request would change the input of a child task or of a task that belongs to a job.
     MemberInput,
 }
 

@@ -19,7 +19,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::cluster::member_tags;
 use crate::cluster::node_access::Member;
 
-/// The members that a node sees by gossip, itself included.
+/// The members of the cluster as one node sees them through gossip, including the node itself.
 ///
 /// ```no_run
 /// use tenure::MemberEvent;
@@ -42,9 +42,10 @@ use crate::cluster::node_access::Member;
 /// ```
 ///
 /// Created by [`Node::members`](crate::Node::members). [`snapshot`](Members::snapshot) returns the current list, and
-/// the stream reports changes. The list is a hint and may be out of date. No lock or other right depends on it.
+/// the stream reports changes. The list is a hint and may be out of date. No lock or other coordination primitive
+/// depends on it.
 ///
-/// [`Client::members`](crate::Client::members) reports the nodes that have a session, also outside a node.
+/// [`Client::members`](crate::Client::members) reports the nodes that have a session, and also works outside a node.
 pub struct Members {
     membership: Membership,
     events: Pin<Box<dyn Stream<Item = MemberEvent> + Send>>,
@@ -65,20 +66,21 @@ pub struct Members {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum MemberEvent {
-    /// The current list of all members. It is the first event, and follows again when the reader was too slow for
-    /// single changes.
+    /// The current list of all members. It is the first event, and is sent again if the reader falls too far behind the
+    /// individual changes.
     Snapshot(Vec<Member>),
-    /// The member is alive: it is new, has restarted, answers again, or has refuted a suspicion.
+    /// The member is alive: it is new, has restarted, responds again, or has refuted a suspicion.
     Up(Member),
     /// The member missed a probe.
     Suspect(Member),
-    /// The member does not answer. It may be dead, disconnected, or only slow.
+    /// The member does not respond. It may be dead, disconnected, or only slow.
     Down(Member),
     /// The member left the cluster with a leave message.
     Left(Member),
     /// The member changed its name, its HTTP address or its role in the log.
     Changed(Member),
-    /// The member is not listed any more: it was absent for long, or it is absent and an operator has removed it.
+    /// The member was dropped from the list: it was absent for a long time, or it is absent and an operator has removed
+    /// it.
     Forgotten(NodeId),
 }
 

@@ -120,8 +120,8 @@ pub(crate) struct Identity {
     pub(crate) never_votes: bool,
 }
 
-/// A node as another node sees it by gossip. This is a hint and may be out of date. No lock or other right depends on
-/// it.
+/// A node as another node sees it through gossip. This is a hint and may be out of date. No lock or other coordination
+/// primitive depends on it.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -165,11 +165,11 @@ pub struct Member {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Presence {
-    /// The node answers.
+    /// The node responds to probes.
     Alive,
     /// The node missed a probe.
     Suspect,
-    /// The node does not answer.
+    /// The node does not respond.
     Unreachable,
     /// The node left the cluster with a leave message.
     Left,

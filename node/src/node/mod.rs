@@ -109,13 +109,13 @@ impl Node {
         self.inside.client.clone()
     }
 
-    /// Returns the node's id. It is random, and stays the same as long as the data folder exists.
+    /// Returns the node's id. It is random, and stays the same as long as the data directory exists.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.inside.identity.node
     }
 
-    /// Returns the incarnation: the number of this run of the node. It grows with every restart.
+    /// Returns the node's incarnation, a number that grows with every restart.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.inside.identity.incarnation
@@ -139,20 +139,21 @@ impl Node {
         self.server.as_ref().map(Server::address)
     }
 
-    /// Returns the address at which the node answers the clients of ZooKeeper, if it does.
+    /// Returns the address at which the node serves ZooKeeper clients, if it has such an address.
     #[must_use]
     pub fn zookeeper_address(&self) -> Option<SocketAddr> {
         self.zookeeper.as_ref().map(|serving| serving.address)
     }
 
-    /// Returns the members that this node sees, itself included, as a snapshot or as a stream that begins with one. The
-    /// list is a hint and may be out of date. No lock or other right depends on it.
+    /// Returns the members that this node sees, itself included, as a snapshot or as a stream that begins with a
+    /// snapshot. The list is a hint and may be out of date. No lock or other coordination primitive depends on it.
     #[must_use]
     pub fn members(&self) -> Members {
         self.inside.sightings.members(&self.inside.membership)
     }
 
-    /// Returns the node's view of the cluster, read in one step, or `None` if its control plane does not answer.
+    /// Returns a consistent snapshot of the node's view of the cluster, or `None` if its control plane does not
+    /// respond.
     pub async fn status(&self) -> Option<Status> {
         self.inside.status().await
     }
@@ -160,8 +161,9 @@ impl Node {
     /// Waits until this node is in a cluster that has a working master. From then on, the cluster answers requests
     /// through this node. Cancellation safe.
     ///
-    /// The node then also hosts its kinds of actor, so no new message reaches code with a lower version. If the cluster
-    /// refuses a kind, for example because it is too old for actors, the node logs that and keeps trying.
+    /// The node then also hosts its actor types, so no new message reaches code with a lower version. If the cluster
+    /// rejects an actor type, for example because the cluster is too old for actors, the node logs that and keeps
+    /// trying.
     ///
     /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
     pub async fn ready(&self) {
@@ -176,12 +178,13 @@ impl Node {
         }
     }
 
-    /// Waits until this node has its final role and the data. It is then a voter that holds all committed data, or no
-    /// voter's place is free for it. Do not replace another machine of the cluster before that. Cancellation safe.
+    /// Waits until this node has its final role and the data. It is then a voter that holds all committed data, or the
+    /// cluster has no vacancy for another voter. When you replace machines one by one, wait for this before you replace
+    /// the next machine. Cancellation safe.
     ///
     /// `/readyz` and `tenure status --exit-when-ready` check the same conditions. The wait may take minutes: a voter
-    /// that does not answer keeps its place for some time ([`Builder::replace_after`](crate::Builder::replace_after)),
-    /// and a node that could replace it waits until then.
+    /// that does not respond keeps its voting membership for some time
+    /// ([`Builder::replace_after`](crate::Builder::replace_after)), and a node that could replace it waits until then.
     pub async fn seated(&self) {
         let began = std::time::Instant::now();
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
@@ -243,17 +246,17 @@ impl Node {
     }
 
     /// Shuts the node down gracefully: it accepts no more work, waits at most `drain` for running attempts, stops the
-    /// others, and leaves the cluster. Meanwhile it gives its stored outputs to the voters.
+    /// others, and leaves the cluster. Meanwhile it transfers its stored outputs to the voters.
     ///
-    /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait. They
-    /// get the rest of `drain`, and up to two seconds more if the attempts have used it up.
+    /// The attempts may need the node's durable actors and singletons, so these move to other nodes after that wait.
+    /// They get the rest of `drain`, and up to two seconds more if the attempts have used it up.
     ///
     /// A stopped attempt sees [`TaskCx::cancelled`](crate::TaskCx::cancelled), and its future is dropped shortly after.
     /// A command has up to 1.6 s to end. The task then runs again on another node; a graceful shutdown does not count
-    /// as the death of a worker. A task that may run only once, and has begun, ends as lost.
+    /// as the death of a worker. An at-most-once task that has already started ends as lost.
     ///
-    /// If nothing runs, the shutdown takes about a second, also on the last of several nodes that stop together. After
-    /// `drain`, it takes at most seven election timeouts and eight seconds. That is the time to find out that no other
+    /// If nothing runs, the shutdown takes about a second, even on the last of several nodes that stop together. After
+    /// `drain`, it takes at most seven election timeouts plus eight seconds. That is the time to find out that no other
     /// node can take over or receive the leave message.
     ///
     /// Not cancellation safe: if the future is dropped, the node stops without a leave message.

@@ -63,7 +63,7 @@ impl History {
     }
 
     /// Checks that each epoch has at most one master: only one node reported that it leads, and all nodes named the
-    /// same one.
+    /// same master.
     ///
     /// # Panics
     ///
@@ -138,12 +138,12 @@ impl History {
         self
     }
 
-    /// Checks that the answers are linearizable: they are possible if each key is one register, each task one record,
+    /// Checks that the responses are linearizable: they are possible if each key is one register, each task one record,
     /// and all calls happen one after the other.
     ///
     /// Some parts are not checked: keys that were written in a transaction or by task effects, had an owner or a time
-    /// to live, or were created in sequence; and the answers of lists, watches and stale reads. Histories that are too
-    /// complex are skipped, and their number is printed on stderr.
+    /// to live, or were created in sequence; and the responses to lists, watches and stale reads. Histories that are
+    /// too complex are skipped, and their number is printed on stderr.
     ///
     /// # Panics
     ///

@@ -44,7 +44,8 @@ use crate::start_errors;
 use crate::tasks::executor::Handlers;
 use crate::tasks::registry::Registry;
 
-/// A cluster in this process. Its nodes are numbered from zero. It warns of waiting tasks that have no handler.
+/// A cluster in this process. Its nodes are numbered from zero. It warns if tasks are waiting for which no handler is
+/// registered.
 ///
 /// ```
 /// # use tenure::prelude::*;
@@ -212,8 +213,8 @@ impl TestCluster {
         };
     }
 
-    /// Interrupts all links between these groups of nodes, without closing them. Nodes in no group keep all their
-    /// links.
+    /// Simulates a network partition: interrupts all links between these groups of nodes, without closing them. Nodes
+    /// in no group keep all their links.
     ///
     /// ```no_run
     /// # use tenure::testing::TestCluster;
@@ -254,7 +255,7 @@ impl TestCluster {
         self.members[index].clock.set_rate(rate);
     }
 
-    /// Returns the recorded history: the answers to clients, the attempts of workers, and the masters that the nodes
+    /// Returns the recorded history: the responses to clients, the attempts of workers, and the masters that the nodes
     /// saw. It also queries the current state of the tasks, which needs a quorum. Cancellation safe.
     ///
     /// ```
@@ -338,46 +339,47 @@ impl Builder {
         self
     }
 
-    /// Sets the number of attempts that one node runs at once. The default is four.
+    /// Sets the number of attempts that one node runs concurrently. The default is four.
     pub fn slots(mut self, slots: u32) -> Self {
         self.slots = slots;
         self
     }
 
-    /// Lets each node offer an amount of `cpus`, `memory` in bytes, `gpus`, or a resource of your own. The nodes detect
-    /// nothing, so a test runs alike on all machines. Their GPUs are numbered from 0, and need not exist.
+    /// Lets each node offer an amount of `cpus`, `memory` in bytes, `gpus`, or a custom resource. The nodes do not
+    /// detect any hardware, so a test behaves the same on all machines. Their GPUs are numbered from 0, and need not
+    /// exist.
     pub fn resource(mut self, name: &str, amount: u64) -> Self {
         self.resources.set(name, amount);
         self
     }
 
-    /// Sets the timers. The default is `Profile::DEV`.
+    /// Sets the timing profile. The default is `Profile::DEV`.
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
-    /// Runs tasks of this kind on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
+    /// Registers a task type on every node. `H` is the name of a function with [`#[task]`](macro@crate::task).
     ///
-    /// [`Self::start`] refuses two different functions with one name, such as `mail::send` and `sms::send`.
+    /// [`Self::start`] fails if two different functions have the same name, such as `mail::send` and `sms::send`.
     pub fn task<H: TaskHandler + Default>(mut self) -> Self {
         self.handlers.task::<H>();
         self
     }
 
-    /// Runs tasks of this handler's kind on every node. It replaces an earlier handler of that kind, with a warning.
+    /// Registers a handler on every node. An earlier handler for the same task type is replaced, with a warning.
     pub fn register<H: TaskHandler>(mut self, handler: H) -> Self {
         self.handlers.register(handler);
         self
     }
 
-    /// Runs tasks of this kind, whose input and output are bytes, on every node.
+    /// Registers a handler for the task type `kind` on every node. Its input and output are raw bytes.
     pub fn register_raw(mut self, kind: impl Into<String>, handler: impl RawHandler) -> Self {
         self.handlers.register_raw(kind.into(), handler);
         self
     }
 
-    /// Hosts durable actors of this kind on every node.
+    /// Hosts durable actors of this type on every node.
     pub fn actor<A: DurableActor>(mut self, actor: A) -> Self {
         self.hosted.push(durable(actor));
         self

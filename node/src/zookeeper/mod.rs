@@ -31,7 +31,7 @@ use self::users::UserFile;
 use crate::cluster::node_access::NodeAccess;
 use crate::http::access::protection::{self, Hosts};
 
-/// Settings of the port for ZooKeeper's clients. An address alone converts to them.
+/// Settings of the port for ZooKeeper clients. An address converts into default settings for that address.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -76,11 +76,12 @@ impl ZooKeeperPort {
         Self { address: address.into(), allowed, config, tls, takes_plain, users, supers }
     }
 
-    /// Accepts clients from this address or network. After the first call, all others are refused.
+    /// Accepts clients from this address or network. Once this method has been called, clients from addresses that were
+    /// not allowed are rejected.
     ///
-    /// ZooKeeper's protocol has no tokens: a client may read and change every key that no access list protects. So a
-    /// port that other machines can reach needs this, and so does a node that requires tokens, unless the port requires a
-    /// certificate or a login.
+    /// ZooKeeper's protocol has no tokens: a client may read and change every key that no ACL protects. This setting is
+    /// therefore required if other machines can reach the port, or if the node requires tokens, unless the port
+    /// requires a certificate or a login.
     ///
     /// ```
     /// let port = tenure::ZooKeeperPort::at("0.0.0.0:2181").allow("10.0.0.0/8").allow("127.0.0.1");
@@ -96,33 +97,35 @@ impl ZooKeeperPort {
         self
     }
 
-    /// Sets the greatest size of a request, and so of a znode, in bytes. The default is 1,048,575, like `jute.maxbuffer`
+    /// Sets the maximum size of a request, and so of a znode, in bytes. The default is 1,048,575, like `jute.maxbuffer`
     /// of ZooKeeper's servers. The maximum is 8 MiB.
     pub fn max_request(mut self, bytes: usize) -> Self {
         self.config.max_request = bytes;
         self
     }
 
-    /// Sets the greatest size of the reply to a read, in bytes. A larger one becomes an error. The default is 256 MiB.
+    /// Sets the maximum size of the reply to a read, in bytes. A larger reply is replaced by an error. The default is
+    /// 256 MiB.
     pub fn max_reply(mut self, bytes: usize) -> Self {
         self.config.max_reply = bytes;
         self
     }
 
-    /// Requires TLS. The port shows the certificate of the node, which needs [`Builder::secret_file`](crate::Builder::secret_file).
+    /// Requires TLS. The port presents the certificate of the node, which needs
+    /// [`Builder::secret_file`](crate::Builder::secret_file).
     pub fn tls(mut self) -> Self {
         self.tls.get_or_insert_default();
         self
     }
 
-    /// Requires TLS, with this certificate and its key in PEM files. The port follows changes of the files.
+    /// Requires TLS, with this certificate and its key in PEM files. The files are reloaded when they change.
     pub fn certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.tls.get_or_insert_default().own = Some(KeyFiles { certificate: certificate.into(), key: key.into() });
         self
     }
 
-    /// Requires TLS, and a certificate of each client from an authority in this PEM file. Access lists can name its
-    /// subject, as in `x509:CN=kafka,O=Example`.
+    /// Requires TLS, and requires each client to present a certificate from a CA in this PEM file. ACLs can name the
+    /// certificate's subject, as in `x509:CN=kafka,O=Example`.
     ///
     /// ```
     /// let port = tenure::ZooKeeperPort::at("0.0.0.0:2281").certificate("zk.pem", "zk.key").client_authority("ca.pem");
@@ -138,14 +141,14 @@ impl ZooKeeperPort {
         self
     }
 
-    /// Lets a port with TLS also take connections without it, for the time in which clients move to TLS.
+    /// Lets a port with TLS also accept unencrypted connections. Use this while you migrate clients to TLS.
     pub fn optional_tls(mut self) -> Self {
         self.takes_plain = true;
         self.tls()
     }
 
     /// Lets clients log in by SASL with DIGEST-MD5. The section `Server` of this JAAS file has the users, as for
-    /// ZooKeeper. The port follows changes of the file.
+    /// ZooKeeper. The file is reloaded when it changes.
     pub fn jaas_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.users = Some(file.into());
         self
@@ -157,7 +160,7 @@ impl ZooKeeperPort {
         self
     }
 
-    /// Lets a user pass every access list: `sasl:NAME`, `x509:SUBJECT` or `digest:USER:HASH`.
+    /// Lets a user bypass all ACLs: `sasl:NAME`, `x509:SUBJECT` or `digest:USER:HASH`.
     pub fn super_user(mut self, identity: impl Into<String>) -> Self {
         self.supers.push(identity.into());
         self

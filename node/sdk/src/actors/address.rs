@@ -20,6 +20,7 @@ pub struct Address<A> {
     actor: PhantomData<fn(A)>,
 }
 
+/// # Durable actors
 impl Client {
     /// Returns the address of the durable actor with this key, of 1 to 512 bytes. The actor need not exist.
     #[must_use]
@@ -29,18 +30,19 @@ impl Client {
 }
 
 impl<A: DurableActor> Address<A> {
-    /// Prepares a call. Await it to get the reply, after the turn is durable.
+    /// Prepares a call. Await it to get the reply, which arrives after the actor's changes are durable.
     pub fn call(&self, message: A::Message) -> Call<A::Reply> {
         self.prepare(&message)
     }
 
-    /// Prepares a message without a reply. Await it to store it in the mailbox. If its turn fails for good, it becomes
-    /// a [dead letter](super::ActorKind::dead_letters).
+    /// Prepares a message without a reply. Await it to store it in the mailbox. If its turn fails permanently, it
+    /// becomes a [dead letter](super::ActorKind::dead_letters).
     pub fn send(&self, message: A::Message) -> Call<MessageId> {
         self.call(message).without_reply()
     }
 
-    /// Returns the stored state, if there is one. It contains every call that was answered before. No host is needed.
+    /// Returns the stored state, if there is one. The state reflects every call that has already returned. This works
+    /// even if no node hosts the actor.
     ///
     /// # Errors
     ///

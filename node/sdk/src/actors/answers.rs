@@ -14,23 +14,25 @@ use super::{DurableActor, Turn};
 use crate::error::{Error, TaskEnd};
 use crate::handler::task::{TaskHandler, decode};
 
-/// A message or task of a turn of the actor `A`, whose answer is an `X`. If this is dropped, no answer is delivered.
+/// A message or a task that a turn of the actor `A` has sent or submitted. Its reply or result, the *answer* of type
+/// `X`, can be delivered to the actor as a later message. If this value is dropped, no answer is delivered.
 ///
-/// The answer can have these errors:
+/// The answer can be one of these errors:
 ///
-/// * `Error::Actor`: the last try of the message has failed, or its actor was removed. It becomes no dead letter.
-/// * `Error::Task`: the task has ended without a result, or its once key belongs to another kind.
-/// * `Error::TooLarge`: the task is done, but its result has more than 128 KiB.
-/// * `Error::Quota`: the same for more than 4 KiB, in a cluster that exceeds its quota by an eighth.
-/// * `Error::Codec`: the reply or result has another type.
-/// * `Error::NotFound`: a once key has led to a task whose record is removed.
+/// * `Error::Actor`: the last attempt to handle the message failed, or the receiving actor was removed. The message
+///   does not become a dead letter.
+/// * `Error::Task`: the task finished without a result, or its idempotency key belongs to a task of another type.
+/// * `Error::TooLarge`: the task is done, but its result exceeds 128 KiB.
+/// * `Error::Quota`: the task is done, but its result exceeds 4 KiB and the cluster is over its quota by an eighth.
+/// * `Error::Codec`: the reply or result has a different type.
+/// * `Error::NotFound`: the idempotency key refers to a task whose record has been removed.
 pub struct Pending<'t, A, X> {
     effects: &'t mut Effects,
     types: PhantomData<fn(A) -> X>,
 }
 
 impl<A: DurableActor> Turn<A> {
-    /// Does the same as [`send`](Self::send), and can have the reply delivered.
+    /// Sends a message like [`send`](Self::send), and lets you have the reply delivered to this actor.
     pub fn ask<B: DurableActor>(
         &mut self,
         key: impl AsRef<str>,
@@ -40,7 +42,7 @@ impl<A: DurableActor> Turn<A> {
         Pending::last_of(&mut self.effects)
     }
 
-    /// Does the same as [`submit`](Self::submit), and can have the result delivered.
+    /// Submits a task like [`submit`](Self::submit), and lets you have the result delivered to this actor.
     pub fn task<H: TaskHandler<Input: Serialize>>(
         &mut self,
         input: H::Input,
@@ -49,13 +51,14 @@ impl<A: DurableActor> Turn<A> {
         Pending::last_of(&mut self.effects)
     }
 
-    /// Does the same as [`submit_spec`](Self::submit_spec), and can have the result delivered, read from JSON as a `T`.
+    /// Submits a task like [`submit_spec`](Self::submit_spec), and lets you have the result delivered to this actor,
+    /// decoded from JSON as a `T`.
     pub fn task_spec<T>(&mut self, task: TaskSpec) -> Pending<'_, A, Result<T, Error>> {
         self.submit_spec(task);
         Pending::last_of(&mut self.effects)
     }
 
-    /// Returns the answer that the message of this turn brings, if it comes from [`Pending::then_send`].
+    /// Returns the answer that arrived with this turn's message, if the message comes from [`Pending::then_send`].
     #[must_use]
     pub fn answer<T: DeserializeOwned>(&self) -> Option<Result<T, Error>> {
         let MessageOrigin::Answer(answered) = &self.origin else { return None };
@@ -73,7 +76,8 @@ impl<'t, A, X> Pending<'t, A, X> {
         self.effects.push(encode("message", message).map(TurnEffect::Await));
     }
 
-    /// Sends a message to this actor when the answer is there, once. Its turn finds that in [`Turn::answer`].
+    /// Sends `message` to this actor, exactly once, when the answer is available. The turn that handles the message
+    /// gets the answer from [`Turn::answer`].
     pub fn then_send(self, message: A::Message)
     where
         A: DurableActor,

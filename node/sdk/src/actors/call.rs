@@ -26,15 +26,15 @@ use crate::error::Error;
 
 /// A message for a durable actor. Await it to send the message.
 ///
-/// The message takes effect once, also across a failover. If the future is dropped, or the error has
-/// [`maybe_applied`](Error::maybe_applied), it takes effect at most once, and perhaps later. With [`once`](Self::once), it
-/// can be sent again then.
+/// The message takes effect exactly once, even across a failover. If the future is dropped, or the error has
+/// [`maybe_applied`](Error::maybe_applied), it takes effect at most once, and perhaps later. To be able to send it
+/// again safely in that case, set an idempotency key with [`once`](Self::once).
 ///
 /// # Errors
 ///
-/// When awaited: [`Error::Actor`] if the turn failed, [`Error::MailboxFull`] if the actor is busy, and after the timeout of
-/// the client [`Error::NoHost`] or [`Error::NoReply`]. [`Error::Invalid`] if a turn awaits a reply of its own actor;
-/// see [`Error`].
+/// When awaited: [`Error::Actor`] if the turn failed, [`Error::MailboxFull`] if the actor's mailbox is full, and, when
+/// the client's timeout has passed, [`Error::NoHost`] or [`Error::NoReply`]. [`Error::Invalid`] if a turn awaits a
+/// reply of its own actor; see [`Error`].
 #[must_use = "nothing is sent until this is awaited"]
 #[derive(Debug)]
 pub struct Call<R> {
@@ -69,17 +69,19 @@ impl<R> Call<R> {
         Call { client, actor, body, once, keep, frees_key, result: Outcome::Accepted(|id| id) }
     }
 
-    /// Sets a key that makes a repetition safe, also from another process. A second message to this actor with the same
-    /// key is not handled, even if its arguments differ. It gets the reply or the rejection of the first one. A message
-    /// for another method, or another variant of an enum, gets [`Error::Invalid`].
+    /// Sets an idempotency key, which makes it safe to repeat the message, even from another process.
     ///
-    /// A call that returns the failure of its turn frees the key, so that a repetition is handled.
+    /// A second message to this actor with the same key is not handled, even if its arguments differ. It gets the reply
+    /// or the rejection of the first message. If the second message is for another method, or another variant of an
+    /// enum, it gets [`Error::Invalid`].
+    ///
+    /// If a call returns an error because its turn failed, the key is freed, so a retry is handled as a new message.
     pub fn once(self, key: impl AsRef<str>) -> Self {
         Self { once: Some(key.as_ref().into()), ..self }
     }
 
-    /// Sets the time for which the key of [`once`](Self::once) is stored after the turn. The default is an hour, and the
-    /// limit 30 days.
+    /// Sets the retention period of the idempotency key from [`once`](Self::once), counted from the end of the turn.
+    /// The default is one hour, and the maximum is 30 days.
     pub fn keep(self, keep: Duration) -> Self {
         Self { keep, ..self }
     }

@@ -10,9 +10,11 @@ use serde::de::DeserializeOwned;
 
 use super::{ActorError, Turn};
 
-/// A kind of actor with one instance for each key, whose state the cluster stores.
+/// A durable actor type. There is one actor for each key, and the cluster stores its state. An actor handles one
+/// message at a time, and the handling of one message is called a *turn*.
 ///
-/// The attribute `#[tenure::actor]` implements it from methods. By hand, it has one type of message and of reply:
+/// The attribute `#[tenure::actor]` implements this trait from the methods of an `impl` block. A manual implementation
+/// has one message type and one reply type:
 ///
 /// ```
 /// use tenure::actor::{ActorError, DurableActor, Turn};
@@ -39,27 +41,29 @@ use super::{ActorError, Turn};
 ///
 /// States, messages and replies are stored as JSON, with at most 128 KiB each.
 pub trait DurableActor: Sized + Send + Sync + 'static {
-    /// The name of the kind, unique in the cluster.
+    /// The name of the actor type. It must be unique in the cluster.
     const KIND: &'static str;
     /// The version of the state. Raise it when older code must not touch the state any more. While a node with a higher
-    /// version runs, no node with a lower one hosts the kind.
+    /// version runs, no node with a lower version hosts this actor type.
     const VERSION: u32 = 1;
     /// The time after which a handler is dropped, and its turn fails.
     const TIMEOUT: Duration = Duration::from_secs(30);
-    /// The tries of a message whose turn fails.
+    /// The retry policy for a message whose turn fails.
     const RETRY: ActorRetry = ActorRetry::DEFAULT;
 
     /// The state of one actor. An actor without a stored state has the default.
     type State: Default + Serialize + DeserializeOwned + Send;
-    /// The messages that it handles.
+    /// The type of the messages that the actor handles.
     type Message: Serialize + DeserializeOwned + Send;
-    /// Its reply to a call.
+    /// The type of the actor's reply to a call.
     type Reply: Serialize + DeserializeOwned + Send;
 
-    /// Handles one message. The changes of `state` and `turn` are recorded together, and only if it returns `Ok`.
+    /// Handles one message. The changes of `state` and `turn` are committed atomically, and only if the handler returns
+    /// `Ok`.
     ///
-    /// After a fault, the handler may run again for the same message, and only one run counts. So effects outside the
-    /// cluster belong in [a task](Turn::submit), or need [the id of the message](Turn::id).
+    /// After a fault, the handler may run again for the same message, but only one run is committed. Therefore, put
+    /// side effects outside the cluster into [a task](Turn::submit), or deduplicate them by [the id of the
+    /// message](Turn::id).
     fn handle(
         &self,
         turn: &mut Turn<Self>,
@@ -67,7 +71,8 @@ pub trait DurableActor: Sized + Send + Sync + 'static {
         state: &mut Self::State,
     ) -> impl Future<Output = Result<Self::Reply, ActorError>> + Send;
 
-    /// Reads a state that code with a lower [`VERSION`](Self::VERSION) has stored. By default, it is read like a new one.
+    /// Migrates a state that code with a lower [`VERSION`](Self::VERSION) has stored. By default, the state is decoded
+    /// as if it had the current version.
     ///
     /// # Errors
     ///

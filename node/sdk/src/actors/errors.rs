@@ -12,10 +12,10 @@ use super::durable::encode;
 use crate::error::Error;
 use crate::handler::conversions::text_with_causes;
 
-/// The failure of a handler. The turn changes nothing, and a caller gets the text.
+/// The failure of a handler. The turn changes nothing, and a caller gets the error message.
 ///
-/// `?` converts any error type, an error of `anyhow`, a `Box<dyn Error>` or a text into it, with the causes. For that, it
-/// does not implement `Error` itself.
+/// `?` converts any error type, an error of `anyhow`, a `Box<dyn Error>` or a string into an `ActorError`, including
+/// its causes. To allow these conversions, the type does not implement `Error` itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActorError(pub(super) ActorFailure);
 
@@ -32,13 +32,15 @@ pub enum CallError<R> {
     /// The actor has rejected the message, which has changed nothing.
     #[error("{0}")]
     Rejected(R),
-    /// Any other error. This includes a rejection that is no `R`, for example one of newer code.
+    /// Any other error. This includes a rejection that cannot be decoded as an `R`, for example because it comes from
+    /// newer code.
     #[error(transparent)]
     Other(Error),
 }
 
 impl ActorError {
-    /// Creates a failure with this text. The policy of the kind decides if the message is tried again.
+    /// Creates a failure with this error message. The retry policy of the actor type decides whether the message is
+    /// retried.
     #[must_use]
     pub fn new(message: impl Into<String>) -> Self {
         Self(ActorFailure::Failed(message.into()))
@@ -50,7 +52,8 @@ impl ActorError {
         Self::new(format!("{error:#}"))
     }
 
-    /// Creates a rejection. It is final at once, and a caller gets the reason as [`CallError::Rejected`].
+    /// Creates a rejection. A rejected message is never retried, and a caller gets the reason as
+    /// [`CallError::Rejected`].
     #[must_use]
     pub fn reject(reason: impl Serialize + Display) -> Self {
         let text = reason.to_string();

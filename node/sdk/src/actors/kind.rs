@@ -12,7 +12,7 @@ use super::call::Outcome;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// The durable actors of one kind, from [`Client::actors`]. Messages and replies are JSON.
+/// The durable actors of one type, from [`Client::actors`]. Messages and replies are JSON.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -33,14 +33,16 @@ pub struct ActorKind {
     kind: SetId,
 }
 
+/// # Inspecting and managing actors
 impl Client {
-    /// Returns the durable actors of the kind with this name.
+    /// Returns an untyped handle for all durable actors of the type named `kind`.
     #[must_use]
     pub fn actors(&self, kind: impl AsRef<str>) -> ActorKind {
         ActorKind { client: self.clone(), kind: SetId::new(SetPurpose::Actors, kind.as_ref()) }
     }
 
-    /// Lists the kinds of durable actor that have hosts or stored data: at most `limit` after the name `after`.
+    /// Lists the durable actor types that have hosts or stored data. Returns at most `limit` types whose names follow
+    /// `after`.
     ///
     /// # Errors
     ///
@@ -49,7 +51,7 @@ impl Client {
         read(self, ActorQuery::Kinds(SetRange::new(SetPurpose::Actors, after, limit))).await
     }
 
-    /// Lists the singletons in the same way.
+    /// Lists at most `limit` singletons whose names follow `after`.
     ///
     /// # Errors
     ///
@@ -58,7 +60,7 @@ impl Client {
         read(self, ActorQuery::Kinds(SetRange::new(SetPurpose::Singleton, after, limit))).await
     }
 
-    /// Returns the node and the fence of a singleton, and the number of messages that wait for it.
+    /// Returns the node and the fencing token of a singleton, and the number of messages that wait for it.
     ///
     /// # Errors
     ///
@@ -79,27 +81,31 @@ impl ActorKind {
         Call::new(&self.client, self.id(key), Ok(json.into()), Outcome::Accepted(|id| id))
     }
 
-    /// Returns the state, the timers and the host of an actor, also if nothing is stored for it.
+    /// Returns the state, the timers and the host of an actor, even if nothing is stored for it.
     pub async fn inspect(&self, key: &str) -> Result<ActorView, Error> {
         read(&self.client, ActorQuery::Actor(self.id(key))).await
     }
 
-    /// Lists the actors that have a state, messages or timers: at most `limit` and 1,000 after the key `after`.
+    /// Lists the actors that have a state, messages or timers, beginning after the key `after`. Returns at most `limit`
+    /// actors, and never more than 1,000.
     pub async fn list(&self, after: &str, limit: u32) -> Result<Vec<ActorLine>, Error> {
         read(&self.client, ActorQuery::Actors { after: self.id(after), limit }).await
     }
 
-    /// Removes the state, timers, waiting messages and awaited answers of an actor. [`Error::NotFound`] if it has none.
+    /// Removes the state, the timers and the waiting messages of an actor, and the answers that it is waiting for.
+    /// Returns [`Error::NotFound`] if the actor has none of these.
     pub async fn remove(&self, key: &str) -> Result<(), Error> {
         Ok(self.write(ActorAction::Remove(key.into())).await?.try_into()?)
     }
 
-    /// Lists the messages that were set aside, oldest first: at most `limit` after `after`. Only the last page is empty.
+    /// Lists the dead letters, which are the messages that failed permanently, oldest first. Returns at most `limit`
+    /// messages that follow `after`. Only the last page is empty.
     pub async fn dead_letters(&self, after: MessageId, limit: u32) -> Result<Vec<DeadLetter>, Error> {
         read(&self.client, ActorQuery::DeadLetters { kind: self.kind.clone(), after, limit }).await
     }
 
-    /// Appends up to 4,096 dead letters to their mailboxes again, with their ids and once keys. Returns their number.
+    /// Appends up to 4,096 dead letters to their mailboxes again, with their ids and idempotency keys. Returns their
+    /// number.
     pub async fn retry_dead(&self, ids: impl Into<Vec<MessageId>>) -> Result<u64, Error> {
         Ok(self.write(ActorAction::RetryDead(ids.into())).await?.try_into()?)
     }

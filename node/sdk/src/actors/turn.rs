@@ -14,11 +14,11 @@ use super::durable::encode;
 use crate::client::Client;
 use crate::handler::task::TaskHandler;
 
-/// The handling of one message by one actor. Its messages, tasks and timers are recorded together with the state and the
-/// reply, or not at all.
+/// The handling of one message by one actor. Its messages, tasks and timers are committed atomically with the state and
+/// the reply.
 ///
-/// A turn can send messages, but cannot wait for a reply: two actors that called each other would wait forever. It can
-/// have the reply [delivered as a later message](Self::ask).
+/// A turn can send messages, but cannot wait for a reply: two actors that called each other would deadlock. Instead, a
+/// turn can have the reply [delivered as a later message](Self::ask).
 pub struct Turn<A> {
     key: Arc<str>,
     id: MessageId,
@@ -45,25 +45,27 @@ impl<A: DurableActor> Turn<A> {
         &self.key
     }
 
-    /// Returns the id of the message. It is unique in the cluster, and the same in each try and replay.
+    /// Returns the id of the message. It is unique in the cluster, and stays the same when the message is retried or
+    /// replayed.
     #[must_use]
     pub fn id(&self) -> MessageId {
         self.id
     }
 
-    /// Returns the fence of this host. Every later host of the actor has a greater one.
+    /// Returns the fencing token of the node that hosts the actor. Every later host of the actor has a greater token.
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
-    /// Returns the client of this node. Its requests are no part of the turn: they happen at once, and again in each try.
+    /// Returns the client of this node. Its requests are not part of the turn: they are executed immediately, and again
+    /// whenever the message is retried.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Returns true if the message comes from an actor or a timer, and not from a client. Needs cluster version 8.
+    /// Returns true if the message comes from an actor or a timer, and not from a client.
     #[must_use]
     pub fn is_internal(&self) -> bool {
         self.origin != MessageOrigin::Client
@@ -75,19 +77,19 @@ impl<A: DurableActor> Turn<A> {
         self.effects.push(encode("message", &message).map(|body| TurnEffect::Send(to, body)));
     }
 
-    /// Submits a task with the default options.
+    /// Submits a task with the default options, as part of the turn.
     pub fn submit<H: TaskHandler<Input: Serialize>>(&mut self, input: H::Input) {
         let task = encode("input of a task", &input).map(|input| TaskSpec::new(H::NAME, input));
         self.effects.push(task.map(|task| TurnEffect::Submit(Box::new(task))));
     }
 
-    /// Submits a task of any kind, with its own retries, time limit and labels.
+    /// Submits a task of any type, with its own retries, time limit and labels.
     pub fn submit_spec(&mut self, task: TaskSpec) {
         self.effects.push(Ok(TurnEffect::Submit(Box::new(task))));
     }
 
-    /// Sends a message to this actor after a delay, and replaces the timer with this name. Time without a master does
-    /// not count.
+    /// Sends a message to this actor after a delay. An existing timer with this name is replaced. The delay does not
+    /// advance while the cluster has no master.
     pub fn set_timer(&mut self, name: impl AsRef<str>, after: Duration, message: A::Message) {
         let name = name.as_ref().into();
         self.effects.push(encode("message", &message).map(|body| TurnEffect::SetTimer { name, after, body }));
@@ -98,7 +100,8 @@ impl<A: DurableActor> Turn<A> {
         self.effects.push(Ok(TurnEffect::CancelTimer(name.as_ref().into())));
     }
 
-    /// Removes the present timers of this actor, and its state at the end of the turn. The next message finds the default state.
+    /// Deletes this actor: removes its existing timers, and removes its state at the end of the turn. The next message
+    /// finds the default state.
     pub fn delete(&mut self) {
         self.is_deleted = true;
         self.effects.push(Ok(TurnEffect::CancelTimers));

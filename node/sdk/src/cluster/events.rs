@@ -7,13 +7,14 @@ use protocol::events::{EventId, EventPage};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
+/// # Cluster events
 impl Client {
-    /// Returns the events after this one, oldest first: elections, nodes that came or were lost, failed tasks and
-    /// others. If there are none yet, waits for the next one, but not longer than `wait`.
+    /// Returns the cluster events that follow `after`, oldest first. Examples are elections, nodes that joined or were
+    /// lost, and failed tasks. If there are no such events yet, the call waits at most `wait` for the next event.
     ///
-    /// [`EventId::default()`] begins with the oldest event that a node still has. [`EventPage::next`] continues, also
-    /// at another node. If events may be missing in between, [`EventPage::missing_up_to`] says so. At a node that holds
-    /// the log, this works without a quorum.
+    /// Pass [`EventId::default()`] to begin with the oldest event that the node still retains. Pass [`EventPage::next`]
+    /// to continue, at the same node or at another node. If events may be missing in between,
+    /// [`EventPage::missing_up_to`] says so. At a node that holds the log, this works without a quorum.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -34,7 +35,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// [`Error::Invalid`] if a node of the cluster is too old to support this call; see [`Error`].
     pub async fn events(&self, after: EventId, wait: Duration) -> Result<EventPage, Error> {
         self.events_of("", after, wait).await
     }

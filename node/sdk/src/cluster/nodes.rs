@@ -61,13 +61,14 @@ pub enum NodeEvent {
     Snapshot(Vec<NodeView>),
     /// The node opened a session. After a restart, the node opens a new one.
     Up(NodeView),
-    /// The node's offer changed: its labels, slots or kinds of task.
+    /// The node changed what it offers: its labels, slots or task types.
     Changed(NodeView),
-    /// The node's session ended: the node shut down, restarted, or did not answer for too long. Its attempts have
-    /// ended, too.
+    /// The node's session ended, because the node shut down, restarted, or did not respond for too long. The attempts
+    /// that ran on the node have ended, too.
     Down(NodeView),
 }
 
+/// # Node membership
 impl Client {
     /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
     /// with all of them and then reports changes. [`Node::members`](struct.Node.html#method.members) lists the members that one

@@ -8,7 +8,7 @@ use super::watch::{changed, look};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A barrier, which opens when the given number of processes wait at it.
+/// A distributed barrier, which blocks processes until the given number of them are waiting.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -30,7 +30,7 @@ pub struct Barrier {
     parties: u32,
 }
 
-/// The right of a process that has passed a barrier. It is released in the background when it is dropped.
+/// The guard that a process gets when it passes a barrier. It is released in the background when it is dropped.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -45,8 +45,9 @@ pub struct Pass {
     pub(super) held: HeldRight,
 }
 
+/// # Barriers
 impl Client {
-    /// Returns a barrier for this number of processes.
+    /// Returns a barrier that opens when `parties` processes are waiting.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -64,10 +65,11 @@ impl Client {
 }
 
 impl Barrier {
-    /// Waits until enough processes wait at the barrier. A process that died counts until its session has ended.
+    /// Waits until enough processes are waiting at the barrier. A process that died while waiting is counted until its
+    /// session ends.
     ///
-    /// If the future is dropped, the claim is withdrawn in the background. It counts until the cluster has applied
-    /// that, so the barrier may still open with it.
+    /// If the future is dropped, the claim is withdrawn in the background. The process is counted until the cluster has
+    /// applied the withdrawal, so it may still help to open the barrier.
     pub fn wait(&self) -> Acquire<Pass> {
         let right = RightId::new(RightKind::Barrier, self.name.as_str());
         let mode = Mode::Party { parties: self.parties };
@@ -82,10 +84,10 @@ impl Pass {
         self.held.grant().fence == self.held.grant().round
     }
 
-    /// Leaves the barrier, and waits until all processes of this round have left. This is a second barrier at the end
-    /// of the common work.
+    /// Leaves the barrier, and waits until all processes of this round have left. This makes a double barrier: the
+    /// processes begin their work together and finish it together.
     ///
-    /// If the future is dropped, this process leaves nevertheless.
+    /// If the future is dropped, this process still leaves the barrier.
     ///
     /// # Errors
     ///

@@ -11,7 +11,7 @@ use super::claim::written;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// A counter of 64 bits, which begins at zero.
+/// A replicated 64-bit counter, which starts at zero.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -32,7 +32,7 @@ pub struct Counter {
     name: Arc<str>,
 }
 
-/// Adds to the counter when it is awaited, and returns the sum.
+/// An addition to a counter. Await it to execute the addition and get the new value.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -47,6 +47,7 @@ pub struct Addition {
     add: Add,
 }
 
+/// # Counters
 impl Client {
     /// Returns the counter with this name.
     #[must_use]
@@ -56,8 +57,10 @@ impl Client {
 }
 
 impl Counter {
-    /// Adds to the counter. The cluster refuses a sum that does not fit into 64 bits. An addition of 100 that returns
-    /// `end` reserves the numbers from `end - 99` to `end`.
+    /// Atomically adds `by` to the counter. The cluster rejects an addition that would overflow 64 bits.
+    ///
+    /// You can use this to allocate unique numbers. For example, if `add(100)` returns `end`, the numbers from
+    /// `end - 99` to `end` belong to the caller.
     pub fn add(&self, by: i64) -> Addition {
         Addition { client: self.client.clone(), add: Add { counter: self.name.clone(), by, once: None } }
     }
@@ -83,8 +86,8 @@ impl Counter {
 }
 
 impl Addition {
-    /// Sets a key that makes repeated additions safe. A second addition with the same key within an hour returns the
-    /// first sum, and adds nothing.
+    /// Sets an idempotency key, which makes it safe to retry the addition. A second addition with the same key within
+    /// an hour adds nothing, and returns the same value as the first addition.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

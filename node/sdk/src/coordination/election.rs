@@ -11,7 +11,7 @@ use super::watch::{look, views};
 use crate::client::Client;
 use crate::error::Error;
 
-/// An election among the processes of an application.
+/// A leader election among the processes of an application.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -25,7 +25,7 @@ use crate::error::Error;
 /// }
 /// ```
 ///
-/// Created by [`Client::election`]. It is independent of the cluster's own master.
+/// Created by [`Client::election`]. It is independent of the election of the cluster's own master.
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Client,
@@ -62,12 +62,13 @@ pub struct Leadership {
 pub struct Leader {
     /// The leader's session.
     pub session: SessionId,
-    /// The fence of the leadership. It is greater than the fence of every earlier leader.
+    /// The fencing token of this leadership. It is greater than the token of every earlier leader.
     pub fence: Fence,
     /// The value that the leader publishes.
     pub value: Bytes,
 }
 
+/// # Leader election
 impl Client {
     /// Returns the election with this name.
     ///
@@ -90,8 +91,8 @@ impl Client {
 }
 
 impl Election {
-    /// Becomes the leader when it is awaited. It waits until all earlier candidates are served. Observers see `value`.
-    /// Dropping the future withdraws the candidate.
+    /// Makes this process a candidate. Await the result to wait until it is the leader. Candidates become the leader in
+    /// the order of their arrival, and observers see the leader's `value`. Dropping the future withdraws the candidacy.
     pub fn campaign(&self, value: impl Into<Bytes>) -> Acquire<Leadership> {
         let make = |held| Leadership { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, make).value(value)
@@ -107,7 +108,8 @@ impl Election {
     }
 
     /// Returns a stream of leaders. It begins with the current one, and reports each change of the leader or its value.
-    /// It never goes back to an earlier leadership, but a short one may be skipped. The stream ends after an error.
+    /// It never goes back to an earlier leadership, but it may skip a leadership that lasted only a short time. The
+    /// stream ends after an error.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -134,7 +136,7 @@ impl Election {
 }
 
 impl Leadership {
-    /// Publishes another value.
+    /// Replaces the value that observers see, without a new election.
     ///
     /// # Errors
     ///

@@ -11,7 +11,8 @@ use super::watch::{look, views};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A group of processes, each with a value that the others see.
+/// A group of live processes, for membership tracking and service discovery. Each member publishes a value, such as its
+/// address, which other clients can read.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -63,12 +64,13 @@ pub struct Membership {
 pub struct GroupMember {
     /// The member's session.
     pub session: SessionId,
-    /// The fence of its membership. Members are listed in the order in which they joined.
+    /// The fencing token of the membership, which shows when the member joined. Members are listed in this order.
     pub since: Fence,
     /// The value that the member publishes.
     pub value: Bytes,
 }
 
+/// # Group membership
 impl Client {
     /// Returns the group with this name. A process that dies leaves the group when its session ends.
     #[must_use]
@@ -94,8 +96,8 @@ impl Group {
     }
 
     /// Returns a stream of member lists. It begins with the current list, and sends the whole list after each change.
-    /// It never goes back to an earlier list, but a short-lived one may be skipped. The stream ends after an error.
-    /// Every list costs as much as [`Group::members`].
+    /// It never goes back to an earlier list, but it may skip a list that existed only for a short time. The stream
+    /// ends after an error. Every list costs as much as [`Group::members`].
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -113,7 +115,7 @@ impl Group {
 }
 
 impl Membership {
-    /// Publishes another value. Clients that watch the group get the new list.
+    /// Replaces the value of this member. Clients that watch the group get the new list.
     ///
     /// # Errors
     ///

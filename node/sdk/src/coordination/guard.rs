@@ -11,7 +11,7 @@ use protocol::state::Condition;
 use super::held_right::HeldRight;
 use crate::coordination::session::Lost;
 
-/// A right that this process holds and may lose.
+/// A lock, a leadership or another coordination primitive that this process holds and may lose.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -24,19 +24,21 @@ use crate::coordination::session::Lost;
 /// }
 /// ```
 ///
-/// The right ends for this process before the cluster grants it to another session. This process measures the time with
-/// its own clock. The guarantee holds under these conditions:
+/// A guard expires in this process before the cluster grants the primitive to another session. The process measures
+/// that time with its own clock, so the guarantee depends on these conditions:
 ///
-/// * The rates of the clocks differ by at most a tenth.
+/// * The rates of the clocks differ by at most 10%.
 /// * The process is not frozen.
-/// * No other client releases the claim or ends the session, and the session is not ended early by evidence of death
-///   ([`fast_release`](crate::coordination::session::Opening::fast_release)). If this happens, the process learns of it as soon as the cluster
-///   can report it.
+/// * No other client releases the claim or ends the session, and the cluster does not end the session early on evidence
+///   that the process has died ([`fast_release`](crate::coordination::session::Opening::fast_release)). If one of these
+///   happens, the process is notified as soon as the cluster can report it.
 ///
-/// For safety without these conditions, use the fence: send it with every change, and let the target system refuse a
-/// fence that is smaller than one it has seen.
+/// To be safe without these conditions, use the [fencing token](Self::fence). Send it with every write, and let the
+/// protected resource reject a token that is lower than the highest token it has seen. For example, a database that has
+/// accepted a write with token 42 rejects a late write with token 37.
 pub trait Guard: Send + Sync {
-    /// Returns the fence: the revision of this grant. It is greater than the fence of every earlier grant of any right.
+    /// Returns the fencing token, which is the revision of this grant. It is greater than the token of every earlier
+    /// grant of any primitive.
     fn fence(&self) -> Fence;
 
     /// Returns a condition for a transaction: it holds only if this grant is still valid when the transaction is
@@ -52,17 +54,19 @@ pub trait Guard: Send + Sync {
     /// ```
     fn condition(&self) -> Condition;
 
-    /// Returns the time for which the right is certainly valid without another renewal of its session. Returns `None`
-    /// if the right has ended. It ends with its session, or when its claim is released. Another client can release the
-    /// claim in the session's name (`DELETE …/claims/c57`).
+    /// Returns the time for which the guard is guaranteed to stay valid without another renewal of its session, or
+    /// `None` if the guard is lost. A guard is lost when its session ends or its claim is released. Another client can
+    /// release the claim on behalf of the session (`DELETE …/claims/c57`).
     fn valid_for(&self) -> Option<Duration>;
 
-    /// Waits until the right is lost, and returns the reason. Cancellation safe.
+    /// Waits until the guard is lost, and returns the reason. Cancellation safe.
     fn lost(&self) -> impl Future<Output = Lost> + Send;
 
-    /// Runs `work` while the right is valid. `work` is dropped 20 ms before the right ends, so a poll that takes less
-    /// time returns before the end. After that it is never polled, even if the process wakes up from a pause. Dropping
-    /// the future drops `work`, but keeps the right.
+    /// Runs `work` for as long as the guard is valid.
+    ///
+    /// `work` is dropped 20 ms before the guard expires, so a poll that takes less than 20 ms returns in time. After
+    /// that, `work` is never polled again, even if the process wakes up from a pause. Dropping the returned future
+    /// drops `work`, but does not release the guard.
     fn run<F>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> + Send
     where
         F: Future + Send,

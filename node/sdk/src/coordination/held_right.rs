@@ -81,7 +81,8 @@ impl std::fmt::Debug for HeldRight {
     }
 }
 
-/// A request for a right. Await it to claim the right. Dropping the future withdraws the claim.
+/// A request for a lock or another coordination primitive. Await it to claim the primitive. Dropping the future
+/// withdraws the claim.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -99,8 +100,8 @@ impl std::fmt::Debug for HeldRight {
 /// # }
 /// ```
 ///
-/// The right belongs to a session that all rights of this client share. That session is renewed as long as the client
-/// exists. Use [`Acquire::session`] to select another one.
+/// By default, the claim belongs to a session that all claims of this client share. That session is renewed as long as
+/// the client exists. Use [`Acquire::session`] to select another session.
 #[must_use = "nothing is claimed until this is awaited"]
 pub struct Acquire<G> {
     client: Client,
@@ -128,23 +129,23 @@ impl<G> Acquire<G> {
         self
     }
 
-    /// Waits at most this long for the right, and then returns [`Error::Held`]. Zero means the same as
+    /// Waits at most this long for the grant, and then returns [`Error::Held`]. Zero means the same as
     /// [`Acquire::no_wait`].
     ///
-    /// The error is [`Error::NoQuorum`] if the cluster has not accepted the claim by then, or if it does not answer
-    /// when the time is over. The second case is known only after the client's timeout.
+    /// The error is [`Error::NoQuorum`] if the cluster has not accepted the claim by then, or if it does not respond
+    /// when the time has passed. The second case is known only after the client's timeout.
     pub fn wait(mut self, timeout: Duration) -> Self {
         self.timeout = if timeout.is_zero() { WaitLimit::None } else { WaitLimit::UpTo(timeout) };
         self
     }
 
-    /// Waits for the right without a time limit.
+    /// Waits for the grant without a time limit.
     pub fn wait_long(mut self) -> Self {
         self.timeout = WaitLimit::Endless;
         self
     }
 
-    /// Does not wait: returns [`Error::Held`] at once if the right is not free.
+    /// Does not wait: returns [`Error::Held`] immediately if the primitive is not free.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -160,7 +161,7 @@ impl<G> Acquire<G> {
         self
     }
 
-    /// Makes this session the owner of the right. The right ends with the session.
+    /// Makes this session the owner of the claim. The primitive is released when the session ends.
     pub fn session(mut self, session: &Session) -> Self {
         self.session = Some(session.clone());
         self

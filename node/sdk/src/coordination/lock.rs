@@ -7,7 +7,7 @@ use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A lock that this process holds.
+/// A distributed lock that this process holds.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -28,9 +28,11 @@ pub struct LockGuard {
     pub held: HeldRight,
 }
 
+/// # Locks
 impl Client {
-    /// Acquires a lock when it is awaited. By default, it does not wait for a lock that is not free; see
-    /// [`Acquire::wait`]. The lock is not re-entrant: a second claim of the same process waits behind the first one.
+    /// Requests the lock with this name. Await the result to acquire it. By default, the call fails immediately if the
+    /// lock is not free. To wait for the lock, use [`Acquire::wait`]. The lock is not re-entrant: a second claim of the
+    /// same process queues behind its first claim.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -53,14 +55,14 @@ impl Client {
 }
 
 impl Acquire<LockGuard> {
-    /// Acquires the lock for reading. Several readers can hold it together.
+    /// Acquires the lock in shared mode, as a read lock. Several readers can hold it concurrently.
     pub fn shared(self) -> Self {
         self.mode(Mode::Shared)
     }
 }
 
 impl LockGuard {
-    /// Releases the lock, and returns when the next waiting claim has it.
+    /// Releases the lock, and returns when the next waiting claim, if there is one, has been granted.
     ///
     /// # Errors
     ///

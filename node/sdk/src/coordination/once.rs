@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::coordination::session::Lost;
 use crate::error::Error;
 
-/// Work that is to be done once.
+/// Work that should be done once in the whole cluster, such as an initialisation.
 ///
 /// ```no_run
 /// use tenure::OnceError;
@@ -27,15 +27,15 @@ use crate::error::Error;
 /// }
 /// ```
 ///
-/// Created by [`Client::once`]. The cluster records one success. If a process dies after the work but before the
-/// record, another process runs the work again. So the work must tolerate a repetition.
+/// Created by [`Client::once`]. The cluster records one success. If a process dies after the work but before its
+/// success is recorded, another process runs the work again. The work must therefore be safe to repeat.
 #[derive(Clone, Debug)]
 pub struct Once {
     client: Client,
     right: RightId,
 }
 
-/// The reason why there is no outcome.
+/// The reason why [`Once::run`] did not return an outcome.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -51,21 +51,23 @@ pub struct Once {
 /// ```
 #[derive(Debug, thiserror::Error)]
 pub enum OnceError<E> {
-    /// The work ran here and failed. The next caller runs it again.
+    /// The work ran in this process and failed. The next caller runs it again.
     #[error("the work failed, and the next caller runs it again: {0}")]
     Failed(E),
-    /// The right to run the work was lost while it ran. Another process runs it.
+    /// This process lost its claim while the work was running. Another process runs the work.
     #[error("the right to run the work was lost: {0}")]
     Lost(Lost),
-    /// The work was done here, but its success may not be recorded. Then the next caller runs it again. With
-    /// [`Error::TooLarge`], the outcome has more than 64 KiB as JSON, so every run fails in this way.
+    /// The work succeeded in this process, but its outcome may not have been recorded. In that case, the next caller
+    /// runs it again. [`Error::TooLarge`] means that the outcome exceeds 64 KiB as JSON, so every run fails in the same
+    /// way.
     #[error("the work was done, but its success may not be recorded: {0}")]
     Unrecorded(Error),
-    /// The cluster did not answer, or refused the claim. The work did not run here.
+    /// The cluster did not respond, or rejected the claim. The work did not run in this process.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
 
+/// # One-time work
 impl Client {
     /// Returns the one-time work with this key. All callers get the same outcome.
     #[must_use]
@@ -76,7 +78,7 @@ impl Client {
 
 impl Once {
     /// Runs `work` if it has not succeeded yet, and returns the recorded outcome. Only one process runs it at a time.
-    /// If the right to run it is about to be lost, the future of `work` is dropped. If this future is dropped, the next
+    /// If this process is about to lose its claim, the future of `work` is dropped. If this future is dropped, the next
     /// caller runs the work.
     ///
     /// An outcome may have at most 64 KiB as JSON. Store larger data elsewhere, and return a reference.

@@ -14,7 +14,7 @@ use super::watch::look;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// A queue of items, each for one consumer at a time.
+/// A replicated queue, which hands each item to one consumer at a time.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -52,7 +52,7 @@ pub struct Taken {
     pub(super) held: HeldRight,
 }
 
-/// Adds an item when it is awaited.
+/// A request to add an item to a queue. Await it to add the item.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -68,6 +68,7 @@ pub struct Push {
     priority: i32,
 }
 
+/// # Queues
 impl Client {
     /// Returns the queue with this name.
     ///
@@ -94,7 +95,8 @@ impl Queue {
         Push { queue: self.clone(), value: value.into(), priority: 0 }
     }
 
-    /// Takes the first item when it is awaited. It waits until there is an item and all earlier claims are served.
+    /// Requests the first item. Await the result to take it. The call waits until an item is available and all
+    /// consumers that asked earlier have been served.
     pub fn pop(&self) -> Acquire<Taken> {
         let make = |held| Taken { held };
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, make)
@@ -111,8 +113,8 @@ impl Queue {
 }
 
 impl Push {
-    /// Sets the priority. Items with a higher priority come first, and older ones first among equals. The default is
-    /// zero.
+    /// Sets the priority. Items with a higher priority come first, and items with the same priority are taken oldest
+    /// first. The default is zero.
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
         self
@@ -144,7 +146,7 @@ impl Taken {
         self.held.grant().item.as_ref().map_or(Revision(0), |item| item.id)
     }
 
-    /// Removes the item from the queue for good.
+    /// Acknowledges the item, which removes it from the queue permanently.
     ///
     /// # Errors
     ///

@@ -7,7 +7,7 @@ use super::held_right::{Acquire, HeldRight};
 use crate::client::Client;
 use crate::error::Error;
 
-/// A semaphore with a name and a number of permits.
+/// A distributed semaphore, which has a name and a fixed number of permits.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -19,7 +19,7 @@ use crate::error::Error;
 /// }
 /// ```
 ///
-/// Created by [`Client::semaphore`]. All clients that use it at the same time must give the same number.
+/// Created by [`Client::semaphore`]. All clients that use it at the same time must specify the same number of permits.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Client,
@@ -42,6 +42,7 @@ pub struct Permit {
     pub(super) held: HeldRight,
 }
 
+/// # Semaphores
 impl Client {
     /// Returns a semaphore with `limit` permits. The limit holds for the whole cluster.
     #[must_use]
@@ -51,7 +52,8 @@ impl Client {
 }
 
 impl Semaphore {
-    /// Acquires permits when it is awaited. It waits until enough permits are free and all earlier claims are served.
+    /// Requests `count` permits. Await the result to acquire them. The call waits until enough permits are free and all
+    /// earlier claims have been served.
     pub fn acquire(&self, count: u32) -> Acquire<Permit> {
         let right = RightId::new(RightKind::Semaphore, self.name.as_str());
         let mode = Mode::Permits { count, limit: self.limit };

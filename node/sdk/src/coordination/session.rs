@@ -26,7 +26,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::{ClaimWatch, Watched};
 use crate::error::Error;
 
-/// A session of this process, which owns keys and rights in the cluster.
+/// A session, which ties ephemeral keys, locks and other coordination primitives to the life of this process. If the
+/// process dies, its session expires, and the cluster releases everything that the session owns.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -51,8 +52,8 @@ pub struct Session {
     inside: Arc<Inside>,
 }
 
-/// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that was
-/// opened nevertheless is ended.
+/// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that the
+/// cluster has already opened is closed.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -71,7 +72,7 @@ pub struct Opening {
     timeout: Duration,
 }
 
-/// The reason why a session ended. The cluster gives everything that it owned to others, at once or soon.
+/// The reason why a session ended. The cluster has released everything that the session owned, or will do so soon.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -94,9 +95,10 @@ struct Inside {
     claim_watch: OnceLock<ClaimWatch>,
 }
 
+/// # Sessions
 impl Client {
     /// Opens a session and renews it in the background until it is dropped. `ttl` is the time for which the session
-    /// stays valid without a renewal. With several seconds, it survives a change of the master.
+    /// stays valid without a renewal. A session with a `ttl` of several seconds survives a failover of the master.
     ///
     /// # Errors
     ///
@@ -151,7 +153,8 @@ impl Opening {
     /// Allows the cluster to end the session early, on evidence that this node has died: another node saw its
     /// connections close, and its address refuses new ones. This works only for clients of a node in the same process.
     ///
-    /// Exclusive access then depends on such refusals being honest. Fences do not depend on it.
+    /// Mutual exclusion then assumes that a refused connection really means that the node is dead. Fencing tokens do
+    /// not depend on this assumption.
     pub fn fast_release(mut self) -> Self {
         self.fast_release = true;
         self
@@ -189,7 +192,7 @@ impl IntoFuture for Opening {
 }
 
 impl Session {
-    /// Returns the session's id. Keys and rights show the id of their owner.
+    /// Returns the session's id. Keys and coordination primitives identify their owner by this id.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.inside.id
@@ -201,8 +204,8 @@ impl Session {
         self.inside.ttl
     }
 
-    /// Returns the time for which the session is certainly valid without another renewal. It is zero if the session has
-    /// ended.
+    /// Returns the time for which the session is guaranteed to stay valid without another renewal. It is zero if the
+    /// session has ended.
     #[must_use]
     pub fn expires_in(&self) -> Duration {
         self.validity().left(self.clock().now())
@@ -264,9 +267,9 @@ impl Session {
         claim_watch.get_or_init(|| ClaimWatch::new(client.clone(), *id)).watch(claim)
     }
 
-    /// Ends the session, and with it everything that it owns.
+    /// Ends the session, which releases its locks and other primitives and deletes its ephemeral keys.
     ///
-    /// If the future is dropped, the session ends nevertheless.
+    /// If the future is dropped, the session still ends.
     ///
     /// # Errors
     ///

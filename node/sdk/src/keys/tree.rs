@@ -1,6 +1,7 @@
-//! Keys as a tree: parents and children, versions, access lists, and transactions with a result for each step.
+//! A hierarchical view of the key-value store, with parents and children, versions, access control lists (ACLs), and
+//! transactions with a result for each step.
 //!
-//! The clients of ZooKeeper see the keys in this way. The key `a/b` is a child of `a`, and the empty key is the root.
+//! ZooKeeper clients see the keys in this way. The key `a/b` is a child of `a`, and the empty key is the root.
 //!
 //! ```no_run
 //! use tenure::prelude::*;
@@ -44,8 +45,9 @@ pub struct Tree {
     caller: Caller,
 }
 
+/// # Keys as a tree
 impl Client {
-    /// Returns the keys as a tree. Its calls may do what access lists allow to anyone.
+    /// Returns a view of the keys as a tree. Its calls have only the permissions that the ACLs grant to everyone.
     #[must_use]
     pub fn tree(&self) -> Tree {
         Tree { client: self.clone(), caller: Caller::ANYONE }
@@ -53,7 +55,7 @@ impl Client {
 }
 
 impl Tree {
-    /// Returns the same tree for calls that pass every access list. They need the role `admin`.
+    /// Returns a view of the same tree whose calls bypass all ACLs. These calls need the role `admin`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -72,13 +74,13 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] if the path does not exist, and [`Error::Invalid`] if its access list does not allow the
-    /// read; see [`Error`].
+    /// [`Error::NotFound`] if the path does not exist, and [`Error::Invalid`] if its ACL does not allow the read; see
+    /// [`Error`].
     pub async fn read(&self, key: impl Into<String>) -> Result<PathView, Error> {
         self.read_after(key, "").await
     }
 
-    /// Reads a path with a further page of its children. Each page has a revision of its own.
+    /// Reads a path with a later page of its children. Each page has a revision of its own.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -92,13 +94,13 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// As [`Tree::read`].
+    /// See [`Tree::read`].
     pub async fn read_after(&self, key: impl Into<String>, next: impl Into<String>) -> Result<PathView, Error> {
         let read = ReadPath { key: key.into(), caller: self.caller.clone(), after: next.into() };
         Ok(self.client.read(Query::Path(read)).await?.try_into()?)
     }
 
-    /// Executes steps in order, all or none. Each step sees the effects of the earlier ones.
+    /// Executes the steps in order, as one atomic transaction. Each step sees the effects of the earlier ones.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -114,7 +116,7 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// See [`Error`]. A step that is refused is no error, but a [`TreeResult`].
+    /// See [`Error`]. A rejected step does not cause an error. It is reported in the [`TreeResult`].
     pub async fn apply(&self, steps: impl IntoIterator<Item = TreeStep>) -> Result<TreeResult, Error> {
         let (caller, transactions) = (self.caller.clone(), vec![steps.into_iter().collect()]);
         match self

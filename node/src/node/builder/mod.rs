@@ -155,10 +155,10 @@ impl Builder {
         self
     }
 
-    /// Stores the node's data in this folder. The default is `tenure-data`. Of this call and [`Builder::ephemeral`], the
-    /// later one counts.
+    /// Stores the node's data in this directory. The default is `tenure-data`. If you also call [`Builder::ephemeral`],
+    /// the later call wins.
     ///
-    /// In all paths of the builder, `~` at the beginning stands for the home folder.
+    /// In all paths of the builder, a leading `~` stands for the home directory.
     pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
         let folder = folder.into();
         self.named_folder = Some(folder.clone());
@@ -167,7 +167,8 @@ impl Builder {
     }
 
     /// Stores nothing on disk. After a restart, the node has a new identity. Data that only such nodes held is lost
-    /// when they stop. After [`Builder::data_dir`], this call replaces the folder, and the node logs a warning.
+    /// when they stop. If this call follows [`Builder::data_dir`], the directory is ignored, and the node logs a
+    /// warning.
     ///
     /// If all voters store their data on disk, an ephemeral node becomes a voter only if an operator promotes it by
     /// name.
@@ -182,8 +183,8 @@ impl Builder {
         self
     }
 
-    /// Tells the other nodes to reach this one at this address, over TCP and UDP, if it is not the one of
-    /// [`Builder::listen`]. A node in a container or behind NAT needs this. Port 0 stands for the port of `listen`.
+    /// Sets the address that other nodes use to reach this node, over TCP and UDP, if it differs from the address given
+    /// to [`Builder::listen`]. A node in a container or behind NAT needs this. Port 0 stands for the port of `listen`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -199,14 +200,14 @@ impl Builder {
 
     /// Serves HTTP at this address. Port 0 picks a free port. By default, the node does not serve HTTP.
     ///
-    /// Every process of this machine can use a loopback address. At other addresses, the node speaks HTTPS, and clients
+    /// Every process of this machine can use a loopback address. At other addresses, the node serves HTTPS, and clients
     /// need a token ([`Client::create_token`](crate::Client::create_token)). This needs [`Builder::secret_file`].
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.http = Some(address.into());
         self
     }
 
-    /// Tells the other nodes that this one serves HTTP at this address. The default is the address of
+    /// Tells the other nodes that this node serves HTTP at this address. The default is the address of
     /// [`Builder::http`], or the host of [`Builder::advertise`] if the server listens at all addresses of the machine.
     pub fn advertise_http(mut self, address: impl Into<String>) -> Self {
         self.advertise_http = Some(address.into());
@@ -216,7 +217,7 @@ impl Builder {
     /// Sets the join list: the addresses of the first nodes, including this one. Every node gets the same list in the
     /// same order. Without a list, the node forms a cluster of its own.
     ///
-    /// One string may hold several addresses, separated by commas or blanks, as in an environment variable.
+    /// One string may hold several addresses, separated by commas or spaces, as in an environment variable.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -244,27 +245,30 @@ impl Builder {
         self
     }
 
-    /// Sets the number of attempts that may run on this node at once. The default is one per processor.
+    /// Sets the number of task attempts that may run concurrently on this node. The default is one per CPU.
     pub fn slots(mut self, slots: u32) -> Self {
         self.slots = slots;
         self
     }
 
-    /// Selects all timers: `Profile::DEV`, `Profile::LAN` (the default) or `Profile::WAN`.
+    /// Selects the timing profile, which sets all timeouts and intervals: `Profile::DEV`, `Profile::LAN` (the default)
+    /// or `Profile::WAN`.
     pub fn profile(mut self, profile: Profile) -> Self {
         self.profile = profile;
         self
     }
 
-    /// Runs tasks of this kind. `H` is the name of a function with [`#[task]`](macro@crate::task).
+    /// Registers a task type, so that this node runs its tasks. `H` is the name of a function with
+    /// [`#[task]`](macro@crate::task).
     ///
-    /// [`Self::start`] refuses two different functions with one name, such as `mail::send` and `sms::send`.
+    /// [`Self::start`] fails if two different functions have the same name, such as `mail::send` and `sms::send`.
     pub fn task<H: TaskHandler + Default>(mut self) -> Self {
         self.handlers.task::<H>();
         self
     }
 
-    /// Runs tasks of this handler's kind. It replaces an earlier handler of that kind, with a warning.
+    /// Registers a handler, so that this node runs the tasks of its type. An earlier handler for the same task type is
+    /// replaced, with a warning.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -290,7 +294,7 @@ impl Builder {
         self
     }
 
-    /// Runs tasks of this kind, whose input and output are bytes.
+    /// Registers a handler for the task type `kind`, whose input and output are raw bytes.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -314,8 +318,8 @@ impl Builder {
         self
     }
 
-    /// Allows tasks of kind `exec`, which run commands on this machine. Every client that can submit a task can then
-    /// run any command here.
+    /// Allows tasks of the type `exec`, which run commands on this machine. Every client that can submit a task can
+    /// then run any command here.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -349,11 +353,11 @@ impl Builder {
         self
     }
 
-    /// Uses certificates of your organisation for the connections between nodes, instead of those that follow from the
-    /// secret. The files are in PEM format. Gossip still needs [`Builder::secret_file`].
+    /// Uses certificates of your organisation for the connections between nodes, instead of the certificates that are
+    /// derived from the secret. The files are in PEM format. Gossip still needs [`Builder::secret_file`].
     ///
-    /// Every certificate of the authority is accepted, so the authority must serve this cluster only. A certificate with
-    /// the URI `tenure://CLUSTER/NODE?role=member` is accepted only from that node.
+    /// Every certificate that the certificate authority (CA) has issued is accepted, so use that CA only for this
+    /// cluster. A certificate with the URI `tenure://CLUSTER/NODE?role=member` is accepted only from that node.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -374,32 +378,33 @@ impl Builder {
         self
     }
 
-    /// Adds a host name or an IP address to the certificate that the node issues itself. The certificate always has the
-    /// addresses of the machine, and the hosts in the other settings.
+    /// Adds a host name or an IP address to the certificate that the node issues itself. The certificate always
+    /// includes the addresses of the machine, and the hosts in the other settings.
     pub fn tls_name(mut self, name: impl Into<String>) -> Self {
         self.tls_names.push(name.into());
         self
     }
 
     /// Joins a cluster as a worker, without its secret. The file has the line that `tenure join-token new` prints on a
-    /// member. The worker stores its credentials in the data folder, so a restart needs no token.
+    /// member. The worker stores its credentials in the data directory, so a restart needs no token.
     ///
-    /// A worker runs tasks and can use the cluster, but it holds no log and never votes. `tenure node remove` ends it
-    /// at once.
+    /// A worker runs tasks and can use the cluster, but it holds no log and never votes. `tenure node remove` revokes
+    /// its access immediately.
     pub fn join_token_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.join_token = Some(file.into());
         self
     }
 
-    /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every host
-    /// name. With a secret, this concerns only HTTP.
+    /// Allows addresses outside this machine although traffic is not encrypted, and accepts HTTP requests for every
+    /// host name. With a secret, this setting affects only HTTP.
     pub fn insecure(mut self) -> Self {
         self.is_insecure = true;
         self
     }
 
-    /// Keeps this node from becoming a voter, for a machine that may disappear at any time. If it is a voter already, it
-    /// gives its seat away as soon as another member can take it. A node that would be a voter of a new cluster stops.
+    /// Keeps this node from becoming a voter, which is useful on a machine that may disappear at any time. If it is a
+    /// voter already, it gives up its voting membership as soon as another member can take over. If the node would have
+    /// to be a voter of a new cluster, it stops.
     pub fn never_vote(mut self) -> Self {
         self.never_votes = true;
         self
@@ -412,7 +417,7 @@ impl Builder {
         self
     }
 
-    /// Sets the time after which another member replaces a voter that does not answer. The default is five minutes.
+    /// Sets the time after which another member replaces a voter that does not respond. The default is five minutes.
     pub fn replace_after(mut self, silence: Duration) -> Self {
         self.replace_after = silence;
         self
@@ -429,34 +434,36 @@ impl Builder {
         self
     }
 
-    /// Sets how much output of tasks this node keeps, in bytes: of one attempt, and of all attempts together. The defaults
-    /// are 64 MiB and 1 GiB. The oldest output is removed first. With 0, the node keeps none.
+    /// Sets how much task output this node retains, in bytes: `attempt` for one attempt, and `all` for all attempts
+    /// together. The defaults are 64 MiB and 1 GiB. The oldest output is removed first. With 0, the node retains no
+    /// output.
     ///
-    /// The output is in the data folder. An ephemeral node keeps at most 4 MiB and 64 MiB, in memory. See
+    /// The output is stored in the data directory. An ephemeral node retains at most 4 MiB and 64 MiB, in memory. See
     /// [`TaskCx::log`](crate::TaskCx::log).
     pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
         self.task_logs = task_logs::Limits { attempt, node: all };
         self
     }
 
-    /// Sets the time for which this node keeps ended tasks in its history, and the size of that in bytes. The defaults are
-    /// 30 days and 1 GiB. If either is zero, the node keeps none, like an ephemeral node.
+    /// Sets the retention period and the maximum size, in bytes, of this node's history of finished tasks. The defaults
+    /// are 30 days and 1 GiB. If either value is zero, the node keeps no history, like an ephemeral node.
     pub fn task_history(mut self, keep: Duration, bytes: u64) -> Self {
         self.history = HistorySettings { keep, bytes, ..self.history };
         self
     }
 
-    /// Keeps the outputs of commands in a folder that the machines share, or in the bucket `s3://BUCKET/PREFIX`. Then
-    /// outputs of any size outlive their node. All voters need the same store, and other nodes may go without it.
+    /// Stores the outputs of commands in a directory that the machines share, or in the bucket `s3://BUCKET/PREFIX`.
+    /// Then outputs of any size outlive their node. All voters need the same store, which is optional for other nodes.
     ///
-    /// The node does not create the folder. A bucket needs the feature `s3` and [`Builder::store_config`].
+    /// The node does not create the directory. A bucket needs the feature `s3` and [`Builder::store_config`].
     pub fn store(mut self, place: impl Into<String>) -> Self {
         self.store = Some(place.into());
         self
     }
 
     /// Names the file with the settings of the bucket of [`Builder::store`]. It has lines of the form `name = value`,
-    /// for `access_key_id`, `secret_access_key`, `region` and `endpoint`. The node reads it again if the keys are refused.
+    /// for `access_key_id`, `secret_access_key`, `region` and `endpoint`. The node reloads the file if the credentials
+    /// are rejected.
     pub fn store_config(mut self, file: impl Into<PathBuf>) -> Self {
         self.store_config = Some(file.into());
         self
@@ -464,16 +471,16 @@ impl Builder {
 
     /// Adds the attempts on this node to the OpenTelemetry traces of their tasks. This costs one read per attempt.
     ///
-    /// The spans go to the global tracer provider, which the application installs. A submission joins the current span of
-    /// its caller, with or without this setting. In a handler, the current span is that of the attempt.
+    /// The spans go to the global tracer provider, which the application installs. A submission joins the current span
+    /// of its caller, with or without this setting. In a handler, the current span is the attempt's span.
     #[cfg(feature = "otel")]
     pub fn traces(mut self) -> Self {
         self.is_tracing = true;
         self
     }
 
-    /// Makes clients of [`Builder::http`] use a token on loopback, too. So other users of this machine have no access. This
-    /// needs [`Builder::secret_file`], because these users could otherwise connect like another node.
+    /// Makes clients of [`Builder::http`] use a token on loopback, too. As a result, other users of this machine have
+    /// no access. This needs [`Builder::secret_file`], because these users could otherwise connect like another node.
     pub fn require_token(mut self) -> Self {
         self.needs_token = true;
         self
@@ -485,29 +492,30 @@ impl Builder {
         self
     }
 
-    /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and may
-    /// do everything. This needs [`Builder::http`]. A node with HTTPS or tokens has such a socket by default: `http.sock` in
-    /// its data folder.
+    /// Serves HTTP at a Unix socket, too. Only root and the user of this process can use it. They need no token, and
+    /// may do everything. This needs [`Builder::http`]. A node with HTTPS or tokens has such a socket by default:
+    /// `http.sock` in its data directory.
     pub fn http_socket(mut self, path: impl Into<PathBuf>) -> Self {
         self.http_socket = Some(path.into());
         self
     }
 
-    /// Answers the clients of ZooKeeper at this address. They see the keys of the cluster as their tree. The node then holds
-    /// the log, also while it does not vote. [`ZooKeeperPort`] has further settings.
+    /// Serves ZooKeeper clients at this address. They see the keys of the cluster as their tree. The node then holds
+    /// the log, even if it is not a voter. [`ZooKeeperPort`] has further settings.
     pub fn zookeeper(mut self, port: impl Into<ZooKeeperPort>) -> Self {
         self.zookeeper = Some(port.into());
         self
     }
 
-    /// Hosts durable actors of this kind. They are spread over all nodes that do so.
+    /// Hosts durable actors of this type. The actors are distributed among all nodes that host the type.
     pub fn actor<A: DurableActor>(mut self, actor: A) -> Self {
         self.hosted.push(durable(actor));
         self
     }
 
-    /// Offers to run a ractor actor that exists once in the cluster. `make` is called whenever it starts on this node,
-    /// with a greater fence than all earlier instances had. [`Client::singleton`](crate::Client::singleton) reaches it.
+    /// Makes this node a candidate to run a singleton: a ractor actor that runs on one node of the cluster at a time.
+    /// `make` is called whenever the singleton starts on this node, with a greater fencing token than all earlier
+    /// instances had. [`Client::singleton`](crate::Client::singleton) reaches it.
     #[cfg(feature = "ractor-0-16")]
     pub fn singleton<A: singleton::ractor::Actor>(
         mut self,

@@ -9,30 +9,31 @@ use sdk::handler::gpus;
 use super::Builder;
 
 impl Builder {
-    /// Offers this many processors to tasks that ask for some. The default is all that this process may use.
+    /// Offers this many CPUs to tasks that request CPUs. The default is all CPUs that this process may use.
     pub fn cpus(self, count: u64) -> Self {
         self.resource("cpus", count)
     }
 
-    /// Offers this much memory, in bytes. The default is that of the machine or container, less a part for the node.
+    /// Offers this much memory to tasks, in bytes. The default is the memory of the machine or container, minus a
+    /// reserve for the node.
     pub fn memory(self, bytes: u64) -> Self {
         self.resource("memory", bytes)
     }
 
-    /// Offers this many GPUs: the first ones of [`Builder::gpu_ids`] or of `CUDA_VISIBLE_DEVICES`, or else those with the
-    /// ids from 0 on.
+    /// Offers this many GPUs. They are the first GPUs in [`Builder::gpu_ids`] or in `CUDA_VISIBLE_DEVICES`. If neither
+    /// is set, their ids are counted from 0.
     pub fn gpus(self, count: u64) -> Self {
         self.resource("gpus", count)
     }
 
-    /// Offers the GPUs with these ids. The default is those in `CUDA_VISIBLE_DEVICES`, or else all of the machine. Two
-    /// nodes on one machine need different ones.
+    /// Offers the GPUs with these ids. The default is the GPUs in `CUDA_VISIBLE_DEVICES`, or all GPUs of the machine if
+    /// that environment variable is not set. Two nodes on one machine must offer different GPUs.
     pub fn gpu_ids<I: Into<String>>(mut self, ids: impl IntoIterator<Item = I>) -> Self {
         self.gpu_ids = Some(ids.into_iter().map(Into::into).collect());
         self
     }
 
-    /// Offers an amount of a resource with a name of your own, such as licences.
+    /// Offers an amount of a custom resource, such as licences.
     pub fn resource(mut self, name: impl Into<String>, amount: u64) -> Self {
         self.resources.insert(name.into(), amount);
         self

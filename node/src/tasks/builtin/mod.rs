@@ -1,6 +1,6 @@
-//! The kinds of task that come with Tenure.
+//! The built-in task types.
 //!
-//! | kind | payload | output |
+//! | task type | payload | output |
 //! |---|---|---|
 //! | `tenure.noop` | anything | nothing |
 //! | `tenure.echo` | anything | the same |
@@ -8,7 +8,7 @@
 //! | `tenure.render` | the number of a frame of the demo | the frame as a PNG file; with the feature `cli` |
 //! | `exec` | [`exec::Exec`] as JSON | [`exec::Report`] as JSON; only on nodes that allow it |
 //!
-//! All kinds but `exec` are always available, because benchmarks and trials need something to run.
+//! All task types except `exec` are always available, because benchmarks and trials need something to run.
 
 use std::sync::Arc;
 use std::time::Duration;

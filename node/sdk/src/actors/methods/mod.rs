@@ -23,10 +23,11 @@ pub trait ActorMethods: DurableActor {
     type Handle: From<Address<Self>>;
     /// The public and internal methods, for a turn of the actor `A`.
     type Sender<'t, A>: From<Outgoing<'t, A>>;
-    /// The methods that take an answer, for one of the type `X`.
+    /// The methods that can receive an answer of the type `X`.
     type Answers<'t, X>: From<Pending<'t, Self, X>>;
 }
 
+/// # Calling the methods of durable actors
 impl Client {
     /// Returns the handle of the durable actor with this key, as in `client.to::<Account>("ada").withdraw(5).await`.
     #[must_use]

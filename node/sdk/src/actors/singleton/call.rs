@@ -9,6 +9,7 @@ use crate::actors::call::Exchange;
 use crate::client::Client;
 use crate::error::Error;
 
+/// # Calling singletons
 impl Client {
     /// Calls the singleton with this name, within the timeout of the client. `message` gets the port for the reply.
     ///
@@ -16,9 +17,9 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Actor`] with `Failed` if the singleton has panicked, has failed or has dropped the call, and with `Refused`
-    /// if its reply is too large. [`Error::NoReply`] if its node has ended; see [`Error`].
-    /// With [`Error::NoHost`] or [`Error::TooLarge`], the call was not sent.
+    /// [`Error::Actor`] with `Failed` if the singleton has panicked, has failed or has dropped the call, and with
+    /// `Refused` if its reply is too large. [`Error::NoReply`] if its node has stopped; see [`Error`]. With
+    /// [`Error::NoHost`] or [`Error::TooLarge`], the call was not sent.
     pub async fn call_singleton<M: Message, R>(
         &self,
         name: &str,

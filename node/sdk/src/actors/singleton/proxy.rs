@@ -25,6 +25,7 @@ use crate::error::Error;
 /// The proxies of a client, by the names of their singletons.
 pub(crate) type Proxies = Mutex<HashMap<String, ActorCell>>;
 
+/// # References to singletons
 impl Client {
     /// Returns a reference to the singleton with this name, for ractor's `call!` and `cast!`. It stays valid when the
     /// singleton moves. Messages arrive in order and at most once. `M` must be serializable for `ractor_cluster`.

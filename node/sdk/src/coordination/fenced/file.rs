@@ -15,7 +15,7 @@ use super::Error;
 use super::fence_file::{self, FenceFile};
 use super::paths::{failed, folder, sync_folder, target};
 
-/// A file that refuses writes of a former holder.
+/// A file that rejects the writes of a former lock holder.
 ///
 /// ```no_run
 /// use tenure::{LockGuard, fenced};
@@ -26,12 +26,12 @@ use super::paths::{failed, folder, sync_folder, target};
 /// }
 /// ```
 ///
-/// Every write checks the fence again. This works between all processes that use the type, on file systems that support
-/// `flock`: local ones, and some network file systems. The calls block. In async code, use
+/// Every write checks the fencing token again. This works between all processes that use the type, on file systems that
+/// support `flock`: local ones, and some network file systems. The calls block. In async code, use
 /// `tokio::task::spawn_blocking` for large files.
 ///
-/// A symbolic link stays a link: the file behind it is written, and its fence counts under each name. A file with
-/// several hard links is refused, because no name leads to the fences of the others.
+/// A symbolic link stays a link: its target is written, and the same token protects the file under every name. A file
+/// with several hard links is rejected, because the tokens that are stored for its other names cannot be found.
 #[derive(Clone, Debug)]
 pub struct File {
     path: PathBuf,
@@ -39,8 +39,8 @@ pub struct File {
 }
 
 impl File {
-    /// Opens a file under the fence of a guard. The fence is stored at once, and lower ones are refused from then on.
-    /// The file and its fence need not exist.
+    /// Opens a file with the fencing token of a guard. The token is stored immediately, and lower tokens are rejected
+    /// from then on. Neither the file nor a stored token has to exist yet.
     ///
     /// # Errors
     ///
@@ -58,8 +58,8 @@ impl File {
     /// Replaces the content of the file durably. Readers see the old content or the new one, never a part.
     ///
     /// The mode of the file stays the same. Its owner and group also stay the same if this process may set them. Other
-    /// attributes are not kept. After a crash, the new content may remain in a file of the same folder
-    /// whose name begins with `.tenure-new-`.
+    /// attributes are not kept. After a crash, the new content may remain in a file of the same directory whose name
+    /// begins with `.tenure-new-`.
     ///
     /// # Errors
     ///
@@ -123,7 +123,7 @@ impl File {
         }
     }
 
-    /// Returns the highest fence that was stored for the file at this path, if there is one.
+    /// Returns the highest fencing token that was stored for the file at this path, if there is one.
     ///
     /// ```
     /// # use tenure::fenced;
@@ -138,7 +138,7 @@ impl File {
     ///
     /// # Errors
     ///
-    /// If the fence cannot be read.
+    /// If the stored token cannot be read.
     pub fn current(path: impl AsRef<Path>) -> Result<Option<Fence>, Error> {
         let name = path.as_ref();
         Ok(fence_file::read(name)?.max(fence_file::read(&target(name)?)?))

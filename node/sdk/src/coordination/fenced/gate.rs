@@ -7,7 +7,7 @@ use protocol::Fence;
 
 use super::Error;
 
-/// The HTTP header that carries the fence of a request: `Tenure-Fence: 4711`.
+/// The HTTP header that carries the fencing token of a request: `Tenure-Fence: 4711`.
 ///
 /// ```
 /// use tenure::Fence;
@@ -16,12 +16,12 @@ use super::Error;
 /// assert_eq!(format!("{HEADER}: {}", Fence(4711)), "Tenure-Fence: 4711");
 /// ```
 ///
-/// A service compares it with the highest fence that it has accepted for the same resource, and answers `409 Conflict`
-/// to a lower one. If the header is missing, the client does not use fences. Refuse such a request with `428
-/// Precondition Required`.
+/// A service compares it with the highest token that it has accepted for the same resource, and responds to a lower
+/// token with `409 Conflict`. If the header is missing, the client does not use fencing tokens. Reject such a request
+/// with `428 Precondition Required`.
 pub const HEADER: &str = "Tenure-Fence";
 
-/// Parses the value of [`HEADER`]. Returns `None` if it is not a fence.
+/// Parses the value of [`HEADER`]. Returns `None` if it is not a valid fencing token.
 ///
 /// ```
 /// use tenure::Fence;
@@ -36,7 +36,7 @@ pub fn parse_header(value: &str) -> Option<Fence> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok().map(Fence)).flatten()
 }
 
-/// The highest fence of each resource, in memory.
+/// An in-memory check of fencing tokens, which remembers the highest token for each resource.
 ///
 /// ```
 /// use tenure::{Fence, fenced};
@@ -46,8 +46,8 @@ pub fn parse_header(value: &str) -> Option<Fence> {
 /// assert!(gate.run("stock", Fence(7), || "too late").is_err(), "it was replaced");
 /// ```
 ///
-/// Use it for a service that also holds its resources in memory. A service that stores them must store the fences in
-/// the same transaction: see [`super::Sql`].
+/// Use it for a service that also holds its resources in memory. A service that persists its resources must store the
+/// tokens in the same transaction: see [`super::Sql`].
 ///
 /// The gate stores one number for every name, and the caller must limit the number of names.
 #[derive(Debug, Default)]
@@ -56,12 +56,12 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// Runs `effect` under this fence, unless a higher one was accepted for `name`. Only one effect runs at a time, for
-    /// all names together.
+    /// Runs `effect` with this fencing token, unless a higher token was accepted for `name`. Only one effect runs at a
+    /// time, for all names together.
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`] if a higher fence was accepted. Then `effect` has not run.
+    /// [`Error::Stale`] if a higher token was accepted. Then `effect` has not run.
     pub fn run<T>(&self, name: &str, fence: impl Into<Fence>, effect: impl FnOnce() -> T) -> Result<T, Error> {
         let held = fence.into();
         // The fences are still correct after a panic of an effect.

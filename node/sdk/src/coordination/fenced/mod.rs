@@ -1,4 +1,4 @@
-//! Fenced storage: targets that refuse writes of a former lock holder.
+//! Protected resources: storage that uses fencing tokens to reject the writes of a former lock holder.
 //!
 //! ```no_run
 //! use tenure::fenced;
@@ -13,20 +13,21 @@
 //! }
 //! ```
 //!
-//! A guard ends by its holder's clock before the cluster grants the right to another session. That is not enough if a
-//! clock is wrong, or if the process is frozen between its last check and its write. A target that remembers the
-//! highest fence and refuses every lower one is safe in these cases, too. A holder that was replaced cannot change
-//! anything there, no matter how late it wakes up. The argument is in M. Kleppmann, "How to do distributed locking"
-//! (2016).
+//! A guard expires, by its holder's clock, before the cluster grants the lock to another session. That is not enough if
+//! a clock is wrong, or if the process freezes between its last check and its write. A resource that remembers the
+//! highest fencing token and rejects every lower token is safe in these cases, too. For example, a process holds a lock
+//! with token 37 and freezes. The next holder writes with token 42. When the first process wakes up, however late, its
+//! write is rejected. See M. Kleppmann, "How to do distributed locking" (2016).
 //!
-//! * [`File`]: a file that is written as a whole, or appended to.
-//! * [`Sql`]: the statements for a database with `ON CONFLICT` (SQLite, PostgreSQL).
-//! * [`Gate`] and [`HEADER`]: for your own service, with the HTTP header for the fence.
+//! * [`File`]: a file that is replaced as a whole, or appended to.
+//! * [`Sql`]: the statements for a database that supports `ON CONFLICT` (SQLite, PostgreSQL).
+//! * [`Gate`] and [`HEADER`]: a check for your own service, and the HTTP header that carries the token.
 //!
 //! # Invariants
 //!
-//! * A target never accepts a fence that is lower than an accepted one. An equal fence comes from the same holder.
-//! * The check and the write are one step: no other writer can come between them.
+//! * A resource never accepts a token that is lower than a token it has accepted. An equal token comes from the same
+//!   holder.
+//! * The check and the write are atomic: no other writer can come between them.
 
 mod fence_file;
 mod file;
@@ -43,7 +44,7 @@ pub use gate::{Gate, HEADER, parse_header};
 use protocol::Fence;
 pub use sql::{Dialect, Sql};
 
-/// The reason why a fenced target refused a write.
+/// The reason why a protected resource rejected a write.
 ///
 /// ```
 /// use tenure::Fence;
@@ -58,18 +59,19 @@ pub use sql::{Dialect, Sql};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The right was granted to a later holder. Nothing was written.
+    /// The lock or other primitive has been granted to a later holder. Nothing was written.
     #[error("fence {held} was replaced by fence {current}")]
     Stale {
-        /// The fence of this write.
+        /// The fencing token of this write.
         held: Fence,
-        /// The highest fence that was accepted.
+        /// The highest fencing token that the resource has accepted.
         current: Fence,
     },
-    /// The highest fence cannot be read, so every write is refused.
+    /// The stored fencing token cannot be read, so every write is rejected.
     #[error("cannot read the fence in {}", .0.display())]
     Unreadable(PathBuf),
-    /// The file system reported an error. The old content is complete. The new content may be written or not.
+    /// The file system reported an error. The old content is complete. The new content may or may not have been
+    /// written.
     #[error("cannot {what} {}: {cause}", path.display())]
     Io {
         /// The operation that failed.
@@ -79,12 +81,13 @@ pub enum Error {
         /// The error of the operating system.
         cause: io::Error,
     },
-    /// The file has several hard links, so its fence would not count under each name. Nothing was written.
+    /// The file has several hard links, so its fencing token would not protect it under every name. Nothing was
+    /// written.
     #[error("cannot fence {}: it has {links} hard links", path.display())]
     HardLinks {
         /// The path.
         path: PathBuf,
-        /// The number of its names.
+        /// The number of hard links.
         links: u64,
     },
 }

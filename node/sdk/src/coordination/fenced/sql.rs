@@ -1,8 +1,8 @@
-//! The fence check in SQL: one table and one statement, in the same transaction as the write.
+//! The check of fencing tokens in SQL: one table, and one statement that runs in the same transaction as the write.
 
 use protocol::Fence;
 
-/// The syntax of a database for parameters.
+/// The SQL dialect, which determines the syntax of parameters.
 ///
 /// ```
 /// use tenure::fenced::{Dialect, Sql};
@@ -18,7 +18,7 @@ pub enum Dialect {
     Postgres,
 }
 
-/// The SQL statements for fences in a database.
+/// The SQL statements that check fencing tokens in a database.
 ///
 /// ```
 /// use rusqlite::Connection;
@@ -44,10 +44,10 @@ pub enum Dialect {
 /// # Ok::<_, rusqlite::Error>(())
 /// ```
 ///
-/// Begin a transaction, and run [`Sql::claim`] with the name of the resource and the fence. Continue only if **one**
+/// Begin a transaction, and run [`Sql::claim`] with the name of the resource and the token. Continue only if **one**
 /// row was changed. If no row was changed, a later holder has written: roll back. The row stays locked until the
 /// transaction ends, so no other writer can come between. If you write your own statement, it must also compare and
-/// store the fence in one step.
+/// store the token atomically.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sql(Dialect);
 
@@ -64,8 +64,8 @@ impl Sql {
         "CREATE TABLE IF NOT EXISTS tenure_fences (name TEXT PRIMARY KEY, fence BIGINT NOT NULL)"
     }
 
-    /// Returns the statement that stores a fence. Its parameters are the name and the [`Sql::number`] of the fence. It
-    /// changes one row, or none if a higher fence is stored.
+    /// Returns the statement that stores a fencing token. Its parameters are the name and the [`Sql::number`] of the
+    /// token. It changes one row, or none if a higher token is stored.
     #[must_use]
     pub fn claim(self) -> &'static str {
         match self.0 {
@@ -80,7 +80,8 @@ impl Sql {
         }
     }
 
-    /// Converts a fence to the integer type of databases. Fences are revisions, which never reach 2^63 in practice.
+    /// Converts a fencing token to the integer type of databases. Tokens are revisions, which never reach 2^63 in
+    /// practice.
     #[must_use]
     pub fn number(self, fence: impl Into<Fence>) -> i64 {
         i64::try_from(fence.into().0).unwrap_or(i64::MAX)

@@ -54,7 +54,7 @@ impl ShardMembership {
         Self { news, _leaves: leaving.drop_guard() }
     }
 
-    /// Waits until this member gets another shard. Cancellation safe.
+    /// Waits until this member is assigned another shard. Cancellation safe.
     ///
     /// # Errors
     ///

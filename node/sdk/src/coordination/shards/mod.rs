@@ -17,7 +17,8 @@ pub use self::shard::Shard;
 use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
 
-/// A set of shards. Each has one holder at a time, with a fence.
+/// A fixed number of shards, which the cluster distributes among the processes that join the set. Each shard has one
+/// holder at a time, and each grant has a fencing token.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -44,8 +45,9 @@ pub struct Shards {
     ttl: Duration,
 }
 
+/// # Shards
 impl Client {
-    /// Returns the set with this name and this number of shards, 1 to 4,096. All members must give the same number.
+    /// Returns the set with this name and this number of shards, 1 to 4,096. All members must specify the same number.
     pub fn shards(&self, name: impl AsRef<str>, count: u32) -> Shards {
         let (set, ttl) = (SetId::new(SetPurpose::Application, name.as_ref()), self.profile().application_session());
         Shards { client: self.clone(), set, count, value: Arc::default(), ttl }
@@ -63,12 +65,13 @@ impl Client {
 }
 
 impl Shards {
-    /// Sets a text that other clients see next to this member, for example its address. At most 256 bytes.
+    /// Sets a string of at most 256 bytes that other clients see for this member, for example its address.
     pub fn value(self, value: impl AsRef<str>) -> Self {
         Self { value: value.as_ref().into(), ..self }
     }
 
-    /// Sets the time after which the shards of this member move if it does not answer. The default is six seconds.
+    /// Sets the time after which the shards of this member move to other members if it does not respond. The default is
+    /// six seconds.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
@@ -93,7 +96,7 @@ impl Shards {
         Ok(ShardMembership::new(client, set, session))
     }
 
-    /// Returns the members and their shards. [`ShardSet::holder`] finds the holder of one.
+    /// Returns the members and their shards. [`ShardSet::holder`] finds the holder of a given shard.
     ///
     /// # Errors
     ///
@@ -102,8 +105,8 @@ impl Shards {
         look(&self.client, &self.set, None).await
     }
 
-    /// Returns a stream of the members and their shards. It begins with the current ones, and may skip a short-lived
-    /// state. It ends after an error.
+    /// Returns a stream of the members and their shards. It begins with the current assignment, and may skip a
+    /// short-lived state. It ends after an error.
     pub fn watch(&self) -> impl Stream<Item = Result<ShardSet, Error>> + Send + use<> {
         futures_util::stream::try_unfold((self.clone(), None), |(shards, known)| async move {
             let set = look(&shards.client, &shards.set, known).await?;

@@ -13,8 +13,8 @@ use crate::coordination::session::{Lost, Session};
 
 /// A shard that this process holds, from [`ShardMembership::next`](super::ShardMembership::next).
 ///
-/// Dropping it tells the cluster that the work has stopped, and only then does the next holder get the shard. So drop it
-/// soon after it is [revoked](Self::revoked). A shard that was not revoked comes back with a new fence.
+/// Dropping it tells the cluster that the work has stopped, and only then does the next holder get the shard. So drop
+/// it soon after it is [revoked](Self::revoked). A shard that was not revoked comes back with a new fencing token.
 #[must_use = "a shard is released when it is dropped"]
 #[derive(Debug)]
 pub struct Shard {
@@ -39,14 +39,14 @@ impl Shard {
         self.grant.shard
     }
 
-    /// Returns true if the work must stop: the shard shall move, or is lost.
+    /// Returns true if the work on this shard must stop, because the shard is being moved or is lost.
     #[must_use]
     pub fn is_revoked(&self) -> bool {
         self.signals.revoked.is_cancelled() || self.valid_for().is_none()
     }
 
-    /// Waits until the work must stop. Unless the shard is lost, the holder can still save its work under the fence.
-    /// Cancellation safe.
+    /// Waits until the work must stop. Unless the shard is lost, the holder can still save its work with the shard's
+    /// fencing token. Cancellation safe.
     pub async fn revoked(&self) {
         self.signals.revoked.run_until_cancelled(self.lost()).await;
     }

@@ -11,7 +11,7 @@ use super::read;
 use crate::client::Client;
 use crate::error::Error;
 
-/// Lists keys when it is awaited. Dropping the future ends the wait.
+/// A request to list keys. Await it to get one page. Dropping the future stops waiting for the response.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -75,7 +75,8 @@ impl Listing {
         self
     }
 
-    /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
+    /// Makes this a stale read, which uses the local state of the contacted node. It needs no quorum, but the newest
+    /// writes may be missing.
     pub fn stale(mut self) -> Self {
         self.is_stale = true;
         self

@@ -1,7 +1,7 @@
-//! The key-value store: metadata that a cluster stores for applications.
+//! The replicated key-value store, for the metadata of applications.
 //!
-//! Read in this order: [`Kv`] has all operations, [`Writing`] and similar types are their options, [`Transacting`]
-//! changes several keys in one step, and [`Watch`] reports changes.
+//! Start with [`Kv`], which has all operations. [`Writing`] and similar types hold the options of a request,
+//! [`Transacting`] changes several keys atomically, and [`Watch`] reports changes.
 //!
 //! # Invariants
 //!
@@ -55,6 +55,7 @@ pub struct Kv {
     client: Client,
 }
 
+/// # Key-value store
 impl Client {
     /// Returns the key-value store of the cluster.
     #[must_use]
@@ -77,8 +78,8 @@ impl Kv {
         Reading::new(self.client.clone(), key.into())
     }
 
-    /// Sets a key. Await the result to execute it. Without an owner and a time to live, the key is permanent, even if
-    /// it had one of them before.
+    /// Sets a key. Await the result to execute it. Unless the request sets an owner or a time to live, the key becomes
+    /// permanent, even if it had an owner or a time to live before.
     ///
     /// # Errors
     ///
@@ -99,7 +100,7 @@ impl Kv {
         Sequencing::new(self.client.clone(), Put { sequence: true, ..Put::new(prefix, value) })
     }
 
-    /// Sets a key if it is at this revision. Revision zero means that the key must not exist.
+    /// Compare-and-swap: sets a key only if it is at this revision. Revision zero means that the key must not exist.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -143,8 +144,9 @@ impl Kv {
         Listing::new(self.client.clone(), prefix.into())
     }
 
-    /// Reads and writes several keys in one step. Await the result to execute it. Transactions are strictly
-    /// serializable: each one takes effect at one point in time between its call and its answer.
+    /// Begins a transaction, which reads and writes several keys atomically. Await the result to execute it.
+    /// Transactions are strictly serializable: each one takes effect at one point in time between its call and its
+    /// response.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::coordination::session::Session;
 use crate::error::Error;
 
-/// Reads a key when it is awaited. Dropping the future ends the wait.
+/// A request to read a key. Await it to get the value. Dropping the future stops waiting for the response.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -38,7 +38,8 @@ impl Reading {
         Self { client, key, is_stale: false }
     }
 
-    /// Reads the state that the asked node has applied. Newer writes may be missing, and no quorum is needed.
+    /// Makes this a stale read, which uses the local state of the contacted node. It needs no quorum, but the newest
+    /// writes may be missing.
     pub fn stale(mut self) -> Self {
         self.is_stale = true;
         self
@@ -54,8 +55,8 @@ impl IntoFuture for Reading {
     }
 }
 
-/// Sets a key when it is awaited, and returns the revision. Dropping the future ends the wait, but does not cancel the
-/// write.
+/// A request to set a key. Await it to execute the write and get its revision. Dropping the future stops waiting for
+/// the response, but does not cancel the write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -107,8 +108,8 @@ impl IntoFuture for Writing {
     }
 }
 
-/// Creates a key with a sequential name when it is awaited, and returns the name and the revision. Dropping the future
-/// ends the wait, but does not cancel the write.
+/// A request to create a key with a sequential name. Await it to get the name and the revision. Dropping the future
+/// stops waiting for the response, but does not cancel the write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -154,7 +155,8 @@ macro_rules! ends {
                 self
             }
 
-            /// Removes the key after this time, measured in cluster time, unless it is written again.
+            /// Removes the key after this time, unless it is written again. The time is cluster time, which does not
+            /// advance while there is no master.
             pub fn ttl(mut self, ttl: Duration) -> Self {
                 self.put.ttl = Some(ttl);
                 self
@@ -164,8 +166,8 @@ macro_rules! ends {
 }
 ends! { Writing Sequencing }
 
-/// Removes a key when it is awaited, and returns the revision. Dropping the future ends the wait, but does not cancel
-/// the write.
+/// A request to remove a key. Await it to execute the removal and get its revision. Dropping the future stops waiting
+/// for the response, but does not cancel the write.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;

@@ -14,8 +14,8 @@ use crate::coordination::Guard;
 use crate::coordination::session::Session;
 use crate::error::Error;
 
-/// A transaction, which is executed when it is awaited. Dropping the future ends the wait, but does not cancel the
-/// transaction.
+/// A transaction, which is executed when it is awaited. Dropping the future stops waiting for the response, but does
+/// not cancel the transaction.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -61,8 +61,8 @@ pub fn is_live(session: &Session) -> Condition {
     Condition::Lives(session.id())
 }
 
-/// Creates a condition that holds while this process holds a right. It does not hold if the right was lost before the
-/// transaction is applied, even if the transaction was sent earlier.
+/// Creates a condition that is true while this process holds the lock or other primitive of `guard`. The condition is
+/// false if the guard was lost before the transaction is applied, even if the transaction was sent earlier.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -88,7 +88,7 @@ pub fn put(key: impl Into<String>, value: impl Into<Bytes>) -> KeyOperation {
     KeyOperation::Put(Put::new(key, value))
 }
 
-/// Creates a step that removes a key. A missing key is no error.
+/// Creates a step that removes a key. It is not an error if the key does not exist.
 pub fn delete(key: impl Into<String>) -> KeyOperation {
     KeyOperation::Delete(Delete { key: key.into(), expect: Expect::Any })
 }

@@ -22,7 +22,7 @@ use super::listing::{Listing, Page};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// Starts a watch when it is awaited.
+/// A request to watch keys. Await it to start the watch.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -91,7 +91,7 @@ pub struct Told {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
-    /// The current keys, in pages with a revision each. The last page has `more: false`.
+    /// A page of the current keys. Each page has its own revision, and the last page has `more: false`.
     Snapshot(Page),
     /// A key was set.
     Put {
@@ -114,8 +114,8 @@ pub enum WatchEvent {
         /// The revision.
         revision: Revision,
     },
-    /// The changes up to this revision are no longer stored. A watch with a snapshot sends a new one next. Any other
-    /// watch continues from here.
+    /// The changes up to this revision are no longer stored. A watch with a snapshot sends a new snapshot next. Any
+    /// other watch continues from here.
     Resync {
         /// The revision.
         revision: Revision,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode, short};
 use protocol::sorting::CollectTree as _;
-use protocol::state::{Demand, LaterDemand, LaterDemands, Need, Query, ResourceDemands, Resources, WorkerOffer};
+use protocol::state::{Demand, LaterDemand, LaterDemands, Requirements, Query, ResourceDemands, Resources, WorkerOffer};
 use protocol::waits::{TaskWait, Unfit, WorkerGroup};
 use protocol::{NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -44,9 +44,9 @@ pub(super) async fn tasks(
     answers.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
     // The three lists overlap, so the first one that has a need counts its tasks.
-    let mut found = BTreeMap::<Need, Finding>::new();
+    let mut found = BTreeMap::<Requirements, Finding>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
-        let need = Need { kind, labels, resources, ..Need::default() };
+        let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
         if let Some(closest) = answers.get(&index).and_then(obstacle).or_else(|| obstacle_in_offers(&need, workers)) {
             let need = unmet_part(need, &closest, &found);
@@ -54,7 +54,7 @@ pub(super) async fn tasks(
         }
     }
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
-        let need = Need { kind, labels, resources, ..Need::default() };
+        let need = Requirements { kind, labels, resources, ..Requirements::default() };
         if let Some(closest) = obstacle_in_offers(&need, workers).filter(needs_operator) {
             let need = unmet_part(need, &closest, &found);
             let finding = found.entry(need).or_insert(Finding { closest, tasks: 0, due: None });
@@ -97,7 +97,7 @@ fn obstacle(wait: &TaskWait) -> Option<WorkerGroup> {
     wait.workers.iter().all(is_stuck).then(|| closest.clone())
 }
 
-fn obstacle_in_offers(need: &Need, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
+fn obstacle_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
     let workers = workers.get(need.kind.as_str())?;
     if workers.iter().any(|&(_, offer, is_drained)| Unfit::check_without_master(need, offer, is_drained).is_ok()) {
         return None;
@@ -106,8 +106,8 @@ fn obstacle_in_offers(need: &Need, workers: &WorkersByKind<'_>) -> Option<Worker
 }
 
 /// Returns a need without its resources, if tasks of any size have the same obstacle.
-fn unmet_part(need: Need, closest: &WorkerGroup, found: &BTreeMap<Need, Finding>) -> Need {
-    let any_size = Need { resources: Resources::default(), ..need.clone() };
+fn unmet_part(need: Requirements, closest: &WorkerGroup, found: &BTreeMap<Requirements, Finding>) -> Requirements {
+    let any_size = Requirements { resources: Resources::default(), ..need.clone() };
     let is_known = found.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
     if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
 }
@@ -129,7 +129,7 @@ fn names(group: &WorkerGroup) -> String {
     place_names(group, |it| if it.name.is_empty() { short(it.worker) } else { it.name.escape_debug().to_string() })
 }
 
-fn problem(Need { kind, labels, resources, .. }: &Need, Finding { closest, tasks, due }: &Finding) -> ClusterProblem {
+fn problem(Requirements { kind, labels, resources, .. }: &Requirements, Finding { closest, tasks, due }: &Finding) -> ClusterProblem {
     let (why, hint) = match closest.unfit {
         Some(Unfit::LABEL) => {
             let labels = Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}={value}"))).join(" and ");
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn parents_that_hold_the_memory_are_the_cause() {
         let resources = Resources::from_iter([("memory", 1_u64 << 30)]);
-        let need = Need { kind: "exec".into(), resources, ..Need::default() };
+        let need = Requirements { kind: "exec".into(), resources, ..Requirements::default() };
         let finding = Finding { closest: WorkerGroup::new(Some(Unfit::PARENTS)), tasks: 1, due: None };
         let message = problem(&need, &finding).message;
         assert!(message.contains(": waiting parents hold resources, so none has free memory=1GiB"), "{message}");
