@@ -1,7 +1,8 @@
-//! The wording of the refusals that are texts. New ones are codes, whose words are in `refusal`.
+//! Clearer wordings for the rejections that are stored as strings. Other rejections are stored as codes, and their
+//! messages are in `refusal`.
 //!
-//! The text of a refusal is stored in the replicated state, so all releases must produce the same one. A clearer
-//! wording therefore goes here.
+//! The message of a rejection is part of the replicated state, so all releases must produce exactly the same string. To
+//! improve such a message, add a replacement here.
 
 use protocol::text::{MAX_REFUSAL, abridged};
 

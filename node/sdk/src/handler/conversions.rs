@@ -15,7 +15,8 @@ impl<'a, E: Into<Box<dyn Error + 'a>>> From<E> for TaskError {
 }
 
 impl TaskError {
-    /// Converts a `Box<dyn Error + Send + Sync>`, as in `.map_err(TaskError::other)?`. Other errors need only the `?`.
+    /// Converts a `Box<dyn Error + Send + Sync>`, as in `.map_err(TaskError::other)?`. For other error types, `?` alone
+    /// is enough.
     #[must_use]
     pub fn other(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         converted(&*error.into())

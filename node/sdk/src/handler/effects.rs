@@ -13,10 +13,10 @@ use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
 use crate::mutex::lock;
 
-/// Changes of keys and counters that an attempt writes together with its result.
+/// Changes to keys and counters that are committed together with the result of an attempt.
 ///
-/// They take effect in the same step that records the result, and only then. At most one result per task is recorded.
-/// So the changes happen **exactly once**, even if several attempts ran, died or came too late.
+/// The changes take effect atomically when the result is recorded, and only then. Because the cluster records at most
+/// one result per task, the changes happen **exactly once**, even if several attempts ran, died or finished too late.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -29,13 +29,14 @@ use crate::mutex::lock;
 /// }
 /// ```
 ///
-/// Before that, nothing is written. Other attempts, readers and the attempt itself see the old values. An attempt that
-/// fails, is cancelled or was replaced writes nothing. A key that is set has no time to live, even if it had one
-/// before. The last change of a key counts.
+/// Nothing is written before the result is recorded. Until then, all readers see the old values, including other
+/// attempts and this attempt itself. An attempt that fails, is cancelled or has been replaced writes nothing. Setting a
+/// key removes any time to live that the key had. If an attempt changes the same key twice, the last change wins.
 ///
-/// The cluster may refuse an effect when it records the result: the cluster is full, the key belongs to a session, or a
-/// counter would exceed 64 bits. Then the **task** fails without a retry, or pauses if it has steps, and none of its
-/// effects is written. Errors that can be detected earlier are returned at once, see [`EffectError`].
+/// The cluster may reject an effect when it records the result, because the cluster is full, the key belongs to a
+/// session, or a counter would overflow 64 bits. In that case, none of the effects is written, and the **task** fails
+/// without a retry, or pauses if it has steps. Errors that can be detected earlier are returned immediately; see
+/// [`EffectError`].
 #[derive(Debug)]
 pub struct Effects {
     /// `None` after the attempt has ended.
@@ -49,11 +50,11 @@ tokio::task_local! {
     static IN_STEP: Arc<Effects>;
 }
 
-/// The reason why an effect was refused. Earlier effects of the attempt are kept.
+/// The reason why an effect was rejected. The effects that the attempt added earlier are kept.
 ///
-/// As the error of a handler, it is [permanent](TaskError::fatal), because another attempt would fail, too. A task
-/// with steps pauses instead. Like [`TaskError`], it does not implement `Error`. Otherwise `?` would turn it into a
-/// retryable failure.
+/// If a handler returns this error, the failure is [permanent](TaskError::fatal), because another attempt would fail in
+/// the same way. A task with steps pauses instead. Like [`TaskError`], this type does not implement `Error`, because
+/// `?` would then convert it into a retryable failure.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -67,13 +68,13 @@ tokio::task_local! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EffectError {
-    /// The attempt has the maximum number of effects already.
+    /// The attempt already has the maximum number of effects.
     TooMany {
         /// The maximum number of effects of one attempt.
         limit: usize,
     },
-    /// All effects of the attempt would be too large together. The size includes the keys and a small overhead for
-    /// each. The result counts, too, when it is recorded.
+    /// The total size of the attempt's effects would exceed the limit. The size includes the keys and a small overhead
+    /// per effect. When the result is recorded, its size counts towards the same limit.
     TooLarge {
         /// The size with this effect, in bytes.
         len: usize,
@@ -87,16 +88,17 @@ pub enum EffectError {
         /// The maximum length, in bytes.
         limit: usize,
     },
-    /// Never returned: a second change of a key replaces the first.
+    /// This variant is never returned, because a second change of a key replaces the first.
     Twice(String),
     /// The attempt has ended: its result is being recorded, or the attempt was dropped.
     Ended,
-    /// A thread or a spawned task has added the effect while the code of several steps ran.
+    /// A thread or a spawned task added the effect while several steps were running, so it is unclear which step the
+    /// effect belongs to. Use the [effects of the step](super::journal::StepCx::effects) instead.
     Ambiguous,
 }
 
 impl Effects {
-    /// Sets a key, whatever its current value is. All effects of an attempt together may have 1 MiB.
+    /// Sets a key, regardless of its current value. The total size of an attempt's effects is limited to 1 MiB.
     ///
     /// # Errors
     ///
@@ -105,7 +107,7 @@ impl Effects {
         self.gather(TaskEffect::Put { key: key.into(), value: value.into() })
     }
 
-    /// Removes a key. A missing key is no error.
+    /// Deletes a key. It is not an error if the key does not exist.
     ///
     /// # Errors
     ///

@@ -70,7 +70,8 @@ struct Failure {
     ended: Ticket,
 }
 
-/// The context of the code of a [step](super::task_cx::TaskCx::step): its key and its effects.
+/// The context that is passed to the code of a [step](super::task_cx::TaskCx::step). It provides the step's idempotency
+/// key and its effects.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -91,15 +92,16 @@ pub struct StepCx {
 }
 
 impl StepCx {
-    /// Returns a key that is the same in each run of this step's code, and differs from those of other steps. The code
-    /// runs again if its attempt ends before the value is stored, so give this key to the services that it calls.
+    /// Returns the step's idempotency key, which is the same each time this step's code runs, and different for every
+    /// step. The code runs again if the attempt ends before the step's value is stored, so pass this key to any service
+    /// that the code calls.
     #[must_use]
     pub fn once_key(&self) -> &str {
         &self.once_key
     }
 
-    /// Returns the effects of the step: changes that are written together with its value, exactly once. If the code
-    /// fails, none is written.
+    /// Returns the step's effects: changes that are committed exactly once, together with the step's value. If the
+    /// step's code fails, none of them is written.
     #[must_use]
     pub fn effects(&self) -> &Effects {
         &self.effects

@@ -14,7 +14,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 
-/// An attempt that ended without a result, as the next attempt sees it.
+/// A description of an attempt that ended without a result. The next attempt can use it to clean up or to resume.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -36,18 +36,18 @@ use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 pub struct LostAttempt {
     /// The number of the attempt, counted from one.
     pub number: u32,
-    /// The number of attempts before it that were handed back before they began, or were suspended at a step. In a task
-    /// with steps, it includes those that the history has forgotten.
+    /// The number of earlier attempts that were handed back before they began, or were suspended at a step. For a task
+    /// with steps, this includes attempts that have been removed from the task's history.
     pub skipped: u32,
-    /// The node that ran it, if that is known.
+    /// The node that ran the attempt, if it is known.
     pub node: Option<NodeId>,
-    /// The way in which it ended.
+    /// The reason why the attempt ended.
     pub end: AttemptEnd,
     /// The last checkpoint of the task, if there is one.
     pub checkpoint: Option<Bytes>,
 }
 
-/// The way in which an attempt ended without a result.
+/// The reason why an attempt ended without a result.
 ///
 /// ```
 /// use tenure::AttemptEnd;
@@ -63,11 +63,11 @@ pub struct LostAttempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AttemptEnd {
-    /// It failed with this message, of which at most 256 bytes are stored.
+    /// The attempt failed with this message. Only up to 256 bytes of the message are stored.
     Failed(String),
-    /// The cluster took it back for this reason.
+    /// The cluster revoked the attempt for this reason.
     TakenBack(ReleaseCause),
-    /// The cluster did not answer in time, or has removed this part of the history.
+    /// The reason is unknown, because the cluster did not respond in time or has removed this part of the history.
     Unknown,
 }
 
@@ -132,15 +132,17 @@ impl From<&LostAttempt> for PreviousAttempt {
 }
 
 impl TaskCx {
-    /// Returns the previous attempt of this task, if one may have begun. Functions with [`#[task]`](attr.task.html)
-    /// and [`RawHandler`](crate::handler::task::RawHandler)s call this. A [`TaskHandler`](crate::handler::task::TaskHandler) gets the same in
+    /// Returns the previous attempt of this task, if an earlier attempt may have begun. Call this method from a
+    /// [`#[task]`](attr.task.html) function or a [`RawHandler`](crate::handler::task::RawHandler). A
+    /// [`TaskHandler`](crate::handler::task::TaskHandler) receives the same information in
     /// [`TaskHandler::recover`](crate::handler::task::TaskHandler::recover).
     ///
-    /// If the cluster does not answer within two seconds, the end of the attempt is [`AttemptEnd::Unknown`]. The
-    /// checkpoint is never left out: this waits until it is read, or until the attempt ends.
+    /// If the cluster does not respond within two seconds, the attempt is returned with [`AttemptEnd::Unknown`]. That
+    /// timeout does not apply to the checkpoint: the call waits until the checkpoint has been read or the current
+    /// attempt ends.
     ///
-    /// An attempt that follows a wait or a pause of a [step](Self::step) has no previous one. To be sure of that, a
-    /// task with steps waits until the cluster answers.
+    /// Returns `None` if the task is resuming after a wait or a pause at a [step](Self::step). To tell this case from a
+    /// failure, a task with steps always waits until the cluster responds.
     pub async fn previous(&self) -> Option<LostAttempt> {
         past_of(self).await.0
     }

@@ -38,7 +38,7 @@ use crate::handler::newer_input::is_newer;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::{Fault, TaskError};
 
-/// A handler for one kind of task.
+/// A handler: the code that runs the tasks of one task type.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -64,16 +64,16 @@ use crate::handler::task_error::{Fault, TaskError};
 /// # drop(builder);
 /// ```
 ///
-/// [`#[task]`](attr.task.html) creates a handler from a function. Implement this trait for a handler that is generic, or that
-/// must [recover](Self::recover).
+/// The [`#[task]`](attr.task.html) attribute creates a handler from a function. Implement this trait yourself if the
+/// handler is generic or needs a [`recover`](Self::recover) method.
 ///
-/// Input and output are sent as JSON. For plain bytes, implement [`RawHandler`].
+/// The input and the output are serialized as JSON. To work with raw bytes, implement [`RawHandler`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a task handler",
     note = "write a `#[task]` function as a type parameter: `.task::<greet>()` or `.submit::<greet>(input)`"
 )]
 pub trait TaskHandler: Send + Sync + 'static {
-    /// The name of the kind of task, unique in the cluster.
+    /// The name of the task type, which must be unique in the cluster.
     const NAME: &'static str;
     /// The input that the submitter sends.
     type Input: DeserializeOwned + Send;
@@ -82,9 +82,10 @@ pub trait TaskHandler: Send + Sync + 'static {
 
     /// Runs one attempt.
     ///
-    /// An attempt loses its right to run when it is cancelled, times out, is cut off from the cluster, or when its node
-    /// stops. Then [`TaskCx::cancelled`] resolves at once, and the future is dropped shortly after. A handler that
-    /// blocks should poll [`TaskCx::is_cancelled`]. The cluster refuses the result of a handler that continues.
+    /// An attempt must stop when it is cancelled, times out or is cut off from the cluster, or when its node shuts
+    /// down. In these cases, [`TaskCx::cancelled`] resolves immediately, and the future is dropped shortly afterwards.
+    /// A handler that blocks should poll [`TaskCx::is_cancelled`]. If a handler keeps running anyway, the cluster
+    /// rejects its result.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -104,9 +105,11 @@ pub trait TaskHandler: Send + Sync + 'static {
     /// ```
     fn run(&self, cx: &TaskCx, input: Self::Input) -> impl Future<Output = Result<Self::Output, TaskError>> + Send;
 
-    /// Cleans up after the previous attempt, before [`TaskHandler::run`] is called for the next one. It is not called
-    /// if no attempt may have begun before, or if the last one has ended at a wait of a [step](TaskCx::step). By
-    /// default, it does nothing. If it fails, the attempt fails.
+    /// Cleans up after the previous attempt, before [`TaskHandler::run`] is called for the next attempt. If this method
+    /// fails, the attempt fails. The default implementation does nothing.
+    ///
+    /// The method is not called if no earlier attempt can have begun, or if the previous attempt was suspended to wait
+    /// at a [step](TaskCx::step).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

@@ -26,7 +26,8 @@ use crate::handler::reports::{CHECKPOINT_MAX, Reports};
 use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
 
-/// The context of an attempt: its ids, its effects, its [steps](Self::step) and a client of the cluster.
+/// The context that is passed to a task handler. It provides the ids of the task and the attempt, the attempt's
+/// effects, [steps](Self::step), and a client for the cluster.
 ///
 /// ```no_run
 /// use tenure::prelude::*;
@@ -184,13 +185,14 @@ impl TaskCx {
         self.shared.pauses_on_errors.load(Ordering::SeqCst)
     }
 
-    /// Lets a panic or a retryable error of this attempt [pause](TaskError::pause) the task, so that it never runs out
-    /// of retries. [`TaskError::fatal`], [`TaskError::retry_after`] and the retries of a step keep their meaning.
+    /// Makes a panic or a retryable error in this attempt [pause](TaskError::pause) the task, so that the task never
+    /// runs out of retries. This does not affect [`TaskError::fatal`], [`TaskError::retry_after`] or the retries of a
+    /// step.
     pub fn pause_on_errors(&self) {
         self.shared.pauses_on_errors.store(true, Ordering::SeqCst);
     }
 
-    /// Returns the number of times that the task has [begun anew](Self::restart).
+    /// Returns the number of times that the task has been [restarted](Self::restart).
     #[must_use]
     pub fn restarts(&self) -> u32 {
         self.restarts
@@ -201,7 +203,8 @@ impl TaskCx {
         Slot::current_holder().is_some_and(|holder| (holder.task, holder.fence) == (self.task(), self.fence))
     }
 
-    /// Returns the attempt: the task and the number of its run, displayed as `t42#2`.
+    /// Returns the id of this attempt, which consists of the task's id and the attempt's number. It is displayed as
+    /// `t42#2`.
     #[must_use]
     pub fn attempt(&self) -> Attempt {
         self.attempt
@@ -213,72 +216,77 @@ impl TaskCx {
         self.attempt.task
     }
 
-    /// Returns the task that has submitted this one, if a task has.
+    /// Returns the id of the parent task, if this task was submitted by another task.
     #[must_use]
     pub fn parent(&self) -> Option<TaskId> {
         self.parent
     }
 
-    /// Returns the fence of this attempt. It is a number that grows with every grant of any right in the cluster. A
-    /// storage system can remember the highest fence and refuse lower ones. Then an attempt that was replaced cannot
-    /// write there.
+    /// Returns the fencing token of this attempt: a number that increases whenever the cluster grants an attempt, a
+    /// lock or any other primitive. If a storage system remembers the highest token that it has seen and rejects lower
+    /// tokens, an attempt that has been replaced cannot write to it.
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
-    /// Returns a key that is the same in all attempts of this task. It is the submitter's key, or else the cluster's
-    /// name with the task's id. It suits the header `Idempotency-Key` of a payment, for example.
+    /// Returns an idempotency key that is the same in all attempts of this task. You can send it in the
+    /// `Idempotency-Key` header of a payment request, for example. It is the key that the submitter set or, if there is
+    /// none, a combination of the cluster's name and the task's id.
     ///
-    /// The key of a child follows from its parent's step, its position and its input. It stays the same in a replay of
-    /// the parent, unless steps of the child or of an ancestor were undone.
+    /// The key of a child task is derived from the parent's step, the child's position and the child's input. It stays
+    /// the same when the parent is replayed, unless steps of the child or of one of its ancestors were undone.
     #[must_use]
     pub fn once_key(&self) -> &str {
         self.shared.once_key.get_or_init(|| default_key(&self.shared.cluster, self.task()))
     }
 
-    /// Returns the headers that the submitter has given to the task, such as a request id.
+    /// Returns the headers that the submitter set on the task, such as a request id.
     #[must_use]
     pub fn headers(&self) -> &BTreeMap<String, String> {
         &self.headers
     }
 
-    /// Returns the amounts that are reserved for this attempt. They are empty if the task names no resources.
+    /// Returns the resources that are reserved for this attempt. They are empty if the task requested no resources.
     #[must_use]
     pub fn resources(&self) -> &Resources {
         &self.allocation.resources
     }
 
-    /// Returns the ids of the GPUs of this attempt. The node gives them to no other attempt until the handler has ended.
+    /// Returns the ids of the GPUs that are assigned to this attempt. The node does not assign them to another attempt
+    /// until the handler has finished.
     #[must_use]
     pub fn gpu_ids(&self) -> &[String] {
         self.allocation.gpu_ids.as_deref().unwrap_or_default()
     }
 
-    /// Returns the date for which a schedule has submitted the task, however late the attempt begins. Other tasks have
-    /// none, and neither has a run that an operator has started.
+    /// Returns the scheduled time of this run, no matter how late the attempt begins. Returns `None` if the task was
+    /// not submitted by a schedule, or if an operator started the run manually.
     #[must_use]
     pub fn planned_at(&self) -> Option<SystemTime> {
         SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.planned_at?.0))
     }
 
-    /// Returns the effects: changes that are written together with the result, exactly once per task.
+    /// Returns the attempt's effects: changes that are committed together with the result, exactly once per task.
     ///
-    /// Any other action of a handler may be repeated by another attempt, unless the target system remembers
-    /// [`TaskCx::once_key`].
+    /// Anything else that a handler does may be repeated by another attempt, unless the target system deduplicates
+    /// requests by [`TaskCx::once_key`].
     ///
-    /// An attempt that ends at a wait, such as a [sleep](Self::sleep), has no result, and so its effects are dropped.
-    /// Those that the code of a [step](Self::step) adds belong to that step, and are written with its value. So do those
-    /// that a thread or a spawned task adds meanwhile, unless the code of several steps runs.
+    /// An attempt that is suspended at a wait, such as a [sleep](Self::sleep), has no result, so its effects are
+    /// discarded. Effects that are added by the code of a [step](Self::step) belong to that step, and are committed
+    /// with the step's value. The same applies to effects that a thread or a spawned task adds while the step runs,
+    /// provided that only one step is running.
     #[must_use]
     pub fn effects(&self) -> &Effects {
         &self.shared.effects
     }
 
-    /// Returns a client that calls the cluster through the node of this attempt, for keys, rights or further tasks.
+    /// Returns a client that reaches the cluster through the node that runs this attempt. Use it to access keys, to
+    /// acquire locks and other primitives, or to submit more tasks.
     ///
-    /// A write through the client takes effect at once, even if the attempt fails later or is repeated. Use
-    /// [`TaskCx::effects`] for changes that must happen once per task, and submit further tasks with a key.
+    /// A write through the client takes effect immediately, even if the attempt later fails or is repeated. Use
+    /// [`TaskCx::effects`] for changes that must happen once per task, and set an idempotency key on the tasks that you
+    /// submit.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -294,7 +302,8 @@ impl TaskCx {
         &self.client
     }
 
-    /// Waits until the attempt has lost its right to run. Cancellation safe.
+    /// Waits until the attempt must stop, for example because it was cancelled, timed out or was cut off from the
+    /// cluster. This method is cancellation safe.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -310,26 +319,28 @@ impl TaskCx {
         self.ending.token().cancelled()
     }
 
-    /// Returns true if the attempt has lost its right to run.
+    /// Returns true if the attempt must stop. See [`Self::cancelled`].
     #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.ending.token().is_cancelled()
     }
 
-    /// Writes a line to the log of this attempt, which `tenure task logs` shows at once. The node keeps the log up to a
-    /// size that [`Builder::task_logs`](struct.Builder.html#method.task_logs) sets.
+    /// Writes a line to the log of this attempt. The line appears in `tenure task logs` immediately. The node keeps the
+    /// log up to the size that is set with [`Builder::task_logs`](struct.Builder.html#method.task_logs).
     pub fn log(&self, line: impl AsRef<str>) {
         self.reports.log().write_now(format!("{}\n", line.as_ref()).as_bytes());
     }
 
-    /// Reports the progress of this attempt: the part that is done, from 0 to 1, and a short text. `tenure task ls` and
-    /// `tenure task get` show it. It is stored at most once a second, so this may be called often.
+    /// Reports the progress of this attempt as a fraction between 0 and 1, with a short description. `tenure task ls`
+    /// and `tenure task get` show the progress. It is stored at most once per second, so you can call this method
+    /// often.
     pub fn progress(&self, fraction: f64, text: impl Into<String>) {
         self.report_progress(TaskProgress::new(Some(fraction), text.into()));
     }
 
-    /// Stores the state of the work. If this attempt is lost or fails, the next one continues there: see
-    /// [`TaskCx::resume`]. The state is sent as JSON, of at most 256 KiB, and is removed when the task is done.
+    /// Stores a checkpoint of the work. If this attempt fails or is lost, the next attempt can read the checkpoint with
+    /// [`TaskCx::resume`] and continue from there. The state is serialized as JSON, of at most 256 KiB, and is removed
+    /// when the task succeeds.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -345,9 +356,11 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// If the state is too large, if the attempt must stop, or if the cluster does not answer. The state of an attempt
-    /// that must stop is still stored, unless another attempt may have begun.
-    /// If the task survives outages, the call waits for the cluster for as long as the attempt may go on.
+    /// Fails if the state is too large, if the attempt must stop, or if the cluster does not respond. When the attempt
+    /// must stop, the state is still stored, unless another attempt may already have begun.
+    ///
+    /// If the task was submitted with `survive_outage`, the call waits for the cluster for as long as the attempt is
+    /// allowed to keep running.
     pub async fn checkpoint(&self, state: &(impl Serialize + Sync + ?Sized)) -> Result<(), TaskError> {
         let state = serde_json::to_vec(state)
             .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
@@ -371,12 +384,12 @@ impl TaskCx {
         stored.map_err(TaskError::from)
     }
 
-    /// Returns the state that the last attempt of this task has stored with [`TaskCx::checkpoint`], or `None` if there is
-    /// none.
+    /// Returns the state that was last stored for this task with [`TaskCx::checkpoint`], or `None` if there is no
+    /// checkpoint.
     ///
     /// # Errors
     ///
-    /// If the state is not the JSON of a `T`, or if the cluster does not answer.
+    /// Fails if the state cannot be deserialized as a `T`, or if the cluster does not respond.
     pub async fn resume<T: DeserializeOwned>(&self) -> Result<Option<T>, TaskError> {
         let Some(state) = self.stored_checkpoint(self.client()).await? else { return Ok(None) };
         let state = serde_json::from_slice(&state);

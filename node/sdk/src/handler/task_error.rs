@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::state::Suspension;
 
-/// The failure of an attempt.
+/// The error with which an attempt fails. It determines whether the task is retried.
 ///
 /// ```
 /// use tenure::TaskError;
@@ -21,12 +21,13 @@ use protocol::state::Suspension;
 /// # assert!(parse("7").is_ok());
 /// ```
 ///
-/// `?` turns any error type, an error of `anyhow`, a `Box<dyn Error>` or a text into a retryable failure, whose message
-/// has the causes, too. For that, `TaskError` does not implement `Error` itself. For a permanent failure, use
-/// [`TaskError::fatal`].
+/// The `?` operator converts any error type, an `anyhow::Error`, a `Box<dyn Error>` or a string into a retryable
+/// failure, whose message includes the chain of causes. To make this conversion possible, `TaskError` itself does not
+/// implement `Error`. For a permanent failure, use [`TaskError::fatal`].
 ///
-/// A `TaskError` keeps its meaning inside an `anyhow::Error` or a `Box<dyn Error + Send + Sync>`, if `?` or `into` has put
-/// it there. `anyhow!` and `bail!` do the same.
+/// A `TaskError` keeps its meaning when `?`, `into`, `anyhow!` or `bail!` wraps it in an `anyhow::Error` or a
+/// `Box<dyn Error + Send + Sync>`. For example, a permanent failure is still permanent after it has passed through a
+/// function that returns `anyhow::Result`.
 #[derive(Clone, Debug, Eq)]
 pub struct TaskError {
     message: String,
@@ -66,8 +67,8 @@ impl TaskError {
         Self { message: message.into(), next: Next::AfterBackoff, output: Bytes::new(), step: None, fault: Fault::Work }
     }
 
-    /// Creates a retryable failure whose next attempt waits for `delay`, at most 30 days, instead of the backoff. It
-    /// uses a retry like any other failure. A cluster below version 8 waits for the backoff.
+    /// Creates a retryable failure with its own retry delay, of at most 30 days, which replaces the task's backoff. The
+    /// failure uses up a retry like any other failure.
     #[must_use]
     pub fn retry_after(delay: Duration, message: impl Into<String>) -> Self {
         Self { next: Next::After(delay), ..Self::retry(message) }
@@ -79,9 +80,9 @@ impl TaskError {
         Self { next: Next::None, ..Self::retry(message) }
     }
 
-    /// Creates an error that pauses the task instead of failing it. The task uses no retry, undoes no step, and is shown
-    /// as a problem. It runs again within a minute, or at [`Client::resume_task`](crate::client::Client::resume_task).
-    /// Before cluster version 8, the attempt waits for the upgrade, as it does at a step.
+    /// Creates an error that pauses the task instead of failing it. The task does not use up a retry, none of its steps
+    /// is undone, and it is listed among the cluster's problems. It runs again within a minute, or when you call
+    /// [`Client::resume_task`](crate::client::Client::resume_task).
     #[must_use]
     pub fn pause(why: impl Into<String>) -> Self {
         let why: String = why.into();
@@ -121,13 +122,14 @@ impl TaskError {
         &self.message
     }
 
-    /// Returns true if another attempt may succeed. This holds for every error of another crate that `?` has converted.
+    /// Returns true if another attempt may succeed. Errors of other crates that were converted by `?` are always
+    /// retryable.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         self.next != Next::None
     }
 
-    /// Returns the delay of [`Self::retry_after`].
+    /// Returns the retry delay, if the error was created by [`Self::retry_after`].
     #[must_use]
     pub fn delay(&self) -> Option<Duration> {
         if let Next::After(delay) = self.next { Some(delay) } else { None }

@@ -30,8 +30,8 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::submit::{Decode, Submit, from_json};
 
-/// Children that are about to be submitted. Await this to get their outcomes. Created by [`TaskCx::map`] and
-/// [`TaskCx::map_raw`].
+/// A builder for a set of child tasks. Await it to submit the children and get their outcomes. Created by
+/// [`TaskCx::map`] and [`TaskCx::map_raw`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -56,7 +56,7 @@ pub struct Children<'a, T> {
     is_reordered: fn(&[u8]) -> bool,
 }
 
-/// One child that is about to be submitted. Await this to get its output. Created by [`TaskCx::call`] and
+/// A builder for one child task. Await it to submit the child and get its output. Created by [`TaskCx::call`] and
 /// [`TaskCx::call_raw`].
 ///
 /// ```no_run
@@ -69,9 +69,10 @@ pub struct Children<'a, T> {
 pub struct Child<'a, T>(Children<'a, T>);
 
 impl TaskCx {
-    /// Prepares a child for each input, at most 100,000. They are one [step](Self::step), which returns the outcome of
-    /// each in the order of the inputs, when all have ended. Meanwhile this task holds nothing, as in a
-    /// [sleep](Self::sleep). If it ends before them, they are cancelled.
+    /// Prepares one child task for each input, up to 100,000. Together, the children form a single [step](Self::step).
+    /// When all of them have finished, the step returns their outcomes in the order of the inputs. While it waits, this
+    /// task is suspended and occupies no slot, as in a [sleep](Self::sleep). If this task finishes before its children,
+    /// they are cancelled.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -89,16 +90,18 @@ impl TaskCx {
     /// }
     /// ```
     ///
-    /// Each input gets the outcome of its own child, so their order may differ between attempts. So may the order in a
-    /// map or a `HashSet` inside an input. Other inputs pause the task, so take them from the input of the task or from
-    /// earlier steps.
+    /// Every attempt must pass the same inputs, or the task pauses. Derive them from the task's input or from the
+    /// values of earlier steps. The order of the inputs may differ between attempts, because each input is matched with
+    /// the outcome of its own child. The order of a map or a `HashSet` inside an input may differ, too.
     ///
-    /// The [once key](Self::once_key) of a child includes its position and its input as JSON. Both are fixed for a
-    /// `HashMap`, a `HashSet` and iterators over them. If you collect one into a list or box its iterator, sort it first.
+    /// The [idempotency key](Self::once_key) of a child depends on its position and on its input as JSON. Tenure makes
+    /// both deterministic for a `HashMap`, a `HashSet` and iterators over them. If you collect such a collection into a
+    /// list or box its iterator, sort it first.
     ///
     /// # Errors
     ///
-    /// Only in a spawned task. A child without a result is no error of the step: see [`ChildError`].
+    /// Fails only if it is awaited in a spawned task instead of the handler. A child that finishes without a result
+    /// does not make the step fail; its outcome is a [`ChildError`].
     pub fn map<H>(&self, name: impl Into<String>, inputs: impl IntoIterator<Item = H::Input>) -> Children<'_, H::Output>
     where
         H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
@@ -108,8 +111,8 @@ impl TaskCx {
         typed::<H>(self, name.into(), inputs.collect()).sorted_if(needs_sorting)
     }
 
-    /// Does the same as [`Self::map`] for tasks of any kind, whose inputs and outputs are bytes. Two inputs in JSON are
-    /// the same if only the order of their keys differs.
+    /// Like [`Self::map`], but for tasks of any type, with raw bytes as their inputs and outputs. Two JSON inputs that
+    /// differ only in the order of their keys count as the same input.
     pub fn map_raw(
         &self,
         name: impl Into<String>,
@@ -121,8 +124,9 @@ impl TaskCx {
         raw(self, name.into(), kind.into(), payloads.map(Into::into).collect()).sorted_if(needs_sorting)
     }
 
-    /// Prepares one child, with the rules of [`Self::map`]. The step returns its output. If a later attempt gives
-    /// another input, it gets the output of the first one, and a warning in its log.
+    /// Prepares a single child task, as a step that returns the child's output. The rules of [`Self::map`] apply,
+    /// except that a changed input does not pause the task: if a later attempt passes a different input, it receives
+    /// the output of the original child, and a warning is written to its log.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -134,7 +138,7 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// A fatal error if the child ends without a result. The handler may catch it.
+    /// A fatal error if the child finishes without a result. The handler may catch this error.
     pub fn call<H>(&self, name: impl Into<String>, input: H::Input) -> Child<'_, H::Output>
     where
         H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
@@ -142,7 +146,7 @@ impl TaskCx {
         Child(typed::<H>(self, name.into(), vec![input]))
     }
 
-    /// Does the same as [`Self::call`] for a task of any kind, whose input and output are bytes.
+    /// Like [`Self::call`], but for a task of any type, with raw bytes as its input and output.
     pub fn call_raw(
         &self,
         name: impl Into<String>,
@@ -154,21 +158,22 @@ impl TaskCx {
 }
 
 impl<'a, T: Send + 'a> Children<'a, T> {
-    /// Sets the options of each child, such as its retries, limits or resources. A child cannot have a
-    /// [key](Submit::key), or wait for [other tasks](Submit::after).
+    /// Sets the options of each child, such as its retries, limits or resources. A child cannot have an
+    /// [idempotency key](Submit::key) or [dependencies](Submit::after).
     pub fn options(mut self, change: impl FnMut(Submit<T>) -> Submit<T> + Send + 'a) -> Self {
         self.upload.tasks = Box::new(self.upload.tasks.map(change));
         self
     }
 
-    /// Sets the task that undoes the work of all these children, as in [`Step::undo`](super::Step::undo). It runs when
-    /// they have stopped. A child undoes its own steps only if it has no result.
+    /// Sets an undo task that compensates for the work of all of these children, as in
+    /// [`Step::undo`](super::Step::undo). It runs after the children have stopped. A child undoes its own steps only if
+    /// it finishes without a result, so a child that succeeded does not undo its own work.
     pub fn undo<H: TaskHandler<Input: Serialize>>(mut self, input: H::Input) -> Self {
         self.upload.undo = Some(undo_task::<H>(&input));
         self
     }
 
-    /// Does the same as [`Self::undo`] for a task of any kind, with options.
+    /// Like [`Self::undo`], but for an undo task of any type, with options.
     pub fn undo_with<U>(mut self, task: Submit<U>) -> Self {
         self.upload.undo = Some(task.into_definition());
         self
@@ -220,16 +225,16 @@ impl<'a, T: Send + 'a> Child<'a, T> {
         Self(self.0.undo::<H>(input))
     }
 
-    /// Does the same as [`Self::undo`] for a task of any kind, with options.
+    /// Like [`Self::undo`], but for an undo task of any type, with options.
     pub fn undo_with<U>(self, task: Submit<U>) -> Self {
         Self(self.0.undo_with(task))
     }
 
-    /// Submits the child without waiting for it. It is cancelled if this task ends or restarts before it.
+    /// Submits the child without waiting for it. The child is cancelled if this task finishes or restarts first.
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn start(self) -> BoxFuture<'a, Result<Started<'a, T>, TaskError>> {
         Box::pin(async move {
             let turn = self.0.open()?;

@@ -28,7 +28,7 @@ use crate::handler::task_error::{Fault, TaskError};
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::Submit;
 
-/// A step that is about to run. Await it to get its value. Created by [`TaskCx::step`].
+/// A builder for a step. Await it to run the step and get its value. Created by [`TaskCx::step`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -56,8 +56,9 @@ pub struct Step<'a, T> {
 type Code<'a, T> = Box<dyn FnOnce(&'a StepCx) -> BoxFuture<'a, Result<T, TaskError>> + Send + 'a>;
 
 impl TaskCx {
-    /// Prepares a step: code whose value the cluster stores, as JSON of at most 256 KiB. Each attempt runs the handler
-    /// from the top, but a step that has finished returns its stored value, and its code does not run.
+    /// Prepares a step: a named piece of code whose value the cluster stores, as JSON of at most 256 KiB. Steps turn a
+    /// task into a durable workflow. Every attempt runs the handler from the beginning, but a step that has already
+    /// finished returns its stored value without running its code again.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -73,31 +74,36 @@ impl TaskCx {
     /// }
     /// ```
     ///
-    /// These rules hold for all steps, also for [sleeps](Self::sleep), [signals](Self::signal) and
-    /// [children](Self::map):
+    /// The following rules apply to all steps, including [sleeps](Self::sleep), [signals](Self::signal) and
+    /// [child tasks](Self::map):
     ///
-    /// * Steps are found by their names, so the code may change while a task waits. A name has 1 to 128 bytes, and
-    ///   occurs once in a task. A task has at most 1,000 steps.
-    /// * Await steps in the handler itself: none inside another step, and none in a spawned task.
-    /// * Steps run side by side in `join!`, `try_join!` and `join_all`. The order in which they end is not stored, so a
-    ///   race needs [`Self::first`], and not `select!`.
-    /// * At an error, `try_join!` drops the code of the other steps, and stores nothing of them. Return that error: their
-    ///   undo tasks then run, too. To let them finish, or to go on, use `join!`.
-    /// * Code outside of steps runs again in each attempt. So clocks and random numbers belong inside steps.
-    ///   Its [effects](TaskCx::effects) count only in the attempt that returns the result.
-    /// * A `HashSet` or a `HashMap` has another order in each attempt, also as a stored value. The log of the task warns
-    ///   of that. If the order matters, use a `BTreeSet`, a `BTreeMap` or a `Vec`.
-    /// * In a full cluster, the attempt holds the value of a step until there is room, and says so in its output.
-    /// * A step that ends the attempt does not return. The future of the handler is dropped there, which the handler
-    ///   cannot catch. A wait does this, and so does a retryable error of code without [retries](Step::retries).
-    ///   Steps that run beside it finish first.
-    /// * An exceeded limit, a broken rule, a panic outside of steps, or a stored value that cannot be decoded
-    ///   [pauses](TaskError::pause) a task that has stored a step. Nothing is undone.
+    /// * Steps are identified by name, so you can change the handler's code while a task is waiting. A name has 1 to
+    ///   128 bytes and must be unique within the task; in a loop, add the index to the name. A task can have up to
+    ///   1,000 steps.
+    /// * Await every step in the handler itself, not inside another step or in a spawned task.
+    /// * Steps run concurrently in `join!`, `try_join!` and `join_all`. The order in which they finish is not stored,
+    ///   so use [`Self::first`] for a race, not `select!`.
+    /// * When one step fails, `try_join!` drops the code of the other steps, and their values are not stored. Return
+    ///   that error from the handler, so that the undo tasks of the dropped steps run as well. To let the other steps
+    ///   finish, or to continue after the error, use `join!`.
+    /// * Code outside of steps runs again in every attempt, so read clocks and generate random numbers only inside
+    ///   steps. [Effects](TaskCx::effects) that are added outside of steps are committed only by the attempt that
+    ///   returns the result.
+    /// * A `HashSet` or a `HashMap` has a different iteration order in every attempt, even if it is the stored value of
+    ///   a step. The task's log warns about this. If the order matters, use a `BTreeSet`, a `BTreeMap` or a `Vec`.
+    /// * If the cluster is full, the attempt keeps the value of a step in memory until there is space to store it, and
+    ///   says so in its log.
+    /// * A step that ends the attempt does not return. The handler's future is dropped at that point, and the handler
+    ///   cannot catch this. It happens at a wait, and when the code of a step without its own [retries](Step::retries)
+    ///   returns a retryable error. Steps that are running concurrently finish first.
+    /// * Once a task has stored a step, it [pauses](TaskError::pause) instead of failing if it exceeds a limit, breaks
+    ///   one of these rules, panics outside of a step, or cannot decode a stored value. Nothing is undone.
     ///
     /// # Errors
     ///
-    /// A [fatal](TaskError::fatal) error of the code is stored, and returned in this and each later attempt. The
-    /// handler may catch it. A step in a spawned task returns a fatal error, and does nothing.
+    /// If the code returns a [fatal](TaskError::fatal) error, the error is stored, and the step returns it in this
+    /// attempt and in every later attempt. The handler may catch it. A step that is awaited in a spawned task does
+    /// nothing and returns a fatal error.
     pub fn step<'a, T, F>(
         &'a self,
         name: impl Into<String>,
@@ -110,7 +116,7 @@ impl TaskCx {
         Step { cx: self, name: name.into(), code: boxed(code), undo: None, tries: None }
     }
 
-    /// Does the same as [`Self::step`] for code with any error that a task may return, such as one of `anyhow`.
+    /// Like [`Self::step`], but the code can return any error type that a task may return, such as `anyhow::Error`.
     pub fn try_step<'a, T, E, F, Via>(
         &'a self,
         name: impl Into<String>,
@@ -124,7 +130,8 @@ impl TaskCx {
         self.step(name, move |step| async move { code(step).await.map_err(E::into_task_error) })
     }
 
-    /// Returns the [once key](StepCx::once_key) of the step with this name, for example for the input of its undo task.
+    /// Returns the [idempotency key](StepCx::once_key) of the step with this name. You can use it as the input of the
+    /// step's undo task, for example.
     #[must_use]
     pub fn once_key_of(&self, step: &str) -> String {
         key_of_step(self.step_key(), step)
@@ -132,17 +139,18 @@ impl TaskCx {
 }
 
 impl<T> Step<'_, T> {
-    /// Sets the task that undoes the step. It is recorded before the code runs, and runs only if this task ends without
-    /// a result. The last step is undone first. A task can have 64 such steps.
+    /// Sets the step's undo task: its compensation, as in a saga. The undo task is recorded before the step's code
+    /// runs, and it runs only if this task finishes without a result. Steps are undone in reverse order. A task can
+    /// have up to 64 steps with undo tasks.
     ///
-    /// The undo task may run although the side effect did not happen, and more than once. So its input should name the
-    /// side effect, for example by [`TaskCx::once_key_of`].
+    /// The undo task may run more than once, and it may run although the side effect never happened. Its input should
+    /// therefore identify the side effect, for example by the key from [`TaskCx::once_key_of`].
     pub fn undo<H: TaskHandler<Input: Serialize>>(self, input: H::Input) -> Self {
         Self { undo: Some(undo_task::<H>(&input)), ..self }
     }
 
-    /// Does the same as [`Self::undo`] for a task of any kind, with options. It cannot have a key, a start, a deadline,
-    /// dependencies or limits.
+    /// Like [`Self::undo`], but for an undo task of any type, with options. The undo task cannot have an idempotency
+    /// key, a start time, a deadline, dependencies or limits.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -155,10 +163,12 @@ impl<T> Step<'_, T> {
         Self { undo: Some(task.into_definition()), ..self }
     }
 
-    /// Sets the number of further tries after a retryable error, a panic or a timeout of the code. They use no retries of
-    /// the task, which sleeps between them. The last error is stored, and the handler may catch it.
+    /// Sets how many times the step's code is retried after a retryable error, a panic or a timeout. These retries do
+    /// not use up the task's own retries, and the task sleeps between them. If the last try fails, its error is stored,
+    /// and the handler may catch it.
     ///
-    /// A step with only a backoff or a timeout has 3 retries. The next try waits for the steps that run beside this one.
+    /// If you set a backoff or a timeout without calling this method, the step has 3 retries. A retry waits for any
+    /// steps that are running concurrently.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -175,19 +185,21 @@ impl<T> Step<'_, T> {
         self
     }
 
-    /// Sets the pause before the first [retry](Self::retries), by default one second. It doubles with each further one.
+    /// Sets the delay before the first [retry](Self::retries). The default is one second. The delay doubles with every
+    /// further retry.
     pub fn backoff(mut self, first: Duration) -> Self {
         self.tries.get_or_insert_default().backoff = Some(first);
         self
     }
 
-    /// Sets the longest pause before a [retry](Self::retries), by default one hour.
+    /// Sets the maximum delay before a [retry](Self::retries). The default is one hour.
     pub fn backoff_max(mut self, longest: Duration) -> Self {
         self.tries.get_or_insert_default().backoff_max = Some(longest);
         self
     }
 
-    /// Sets the time after which the code is dropped, and its [try](Self::retries) has failed.
+    /// Sets the time limit for one try of the step's code. When the limit is reached, the code is dropped, and the try
+    /// counts as failed. See [`Self::retries`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.tries.get_or_insert_default().timeout = Some(limit);
         self

@@ -17,8 +17,8 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::schedules::unix_time;
 
-/// The wait for the first of up to 64 events. Await it, or give it a [timeout](Self::timeout). Created by
-/// [`TaskCx::first`].
+/// A builder for a race: a wait for the first of up to 64 events. Await it directly, or add a [timeout](Self::timeout).
+/// Created by [`TaskCx::first`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -52,19 +52,22 @@ type Arm<'a, E> = Box<dyn FnOnce(&Turn<'_>, &[u8]) -> serde_json::Result<Event<'
 type Event<'a, E> = BoxFuture<'a, Result<E, TaskError>>;
 
 impl TaskCx {
-    /// Prepares the wait for the first of several events. It is a [step](Self::step), so each attempt sees the same
-    /// winner. The other signals stay for later waits, and the other children run on.
+    /// Prepares a wait for the first of several events: signals, child tasks or timers. The wait is a
+    /// [step](Self::step), so every attempt sees the same winner. Signals that did not win remain available to later
+    /// waits, and children that did not win keep running.
     ///
     /// # Errors
     ///
-    /// A fatal error if the winner is a child without a result, and otherwise as for a [signal](Self::signal).
+    /// A fatal error if the winner is a child that finished without a result. The errors of [`Self::signal`] also
+    /// apply.
     pub fn first<E>(&self, name: impl Into<String>) -> First<'_, E> {
         First { cx: self, name: name.into(), sources: Vec::new(), arms: Vec::new() }
     }
 }
 
 impl<'a, E: Send + 'a> First<'a, E> {
-    /// Adds a signal. If it wins, the wait takes it, and returns the event for its value.
+    /// Adds a signal to the race. If the signal wins, the wait consumes it, passes its value to the given function, and
+    /// returns that function's result.
     pub fn signal<T: DeserializeOwned + 'a>(
         mut self,
         name: impl Into<String>,
@@ -78,7 +81,8 @@ impl<'a, E: Send + 'a> First<'a, E> {
         self
     }
 
-    /// Adds the end of a child or a timer. If it wins, the wait returns the event for its [result](Started::result).
+    /// Adds a child task or a timer to the race. If it finishes first, the wait passes its [result](Started::result) to
+    /// `event`, and returns the value of `event`.
     pub fn ended<T: Send + 'a>(mut self, started: &'a Started<'_, T>, event: impl FnOnce(T) -> E + Send + 'a) -> Self {
         let event: Event<'a, E> = started.result().map(move |result| result.map(event)).boxed();
         self.sources.push(started.name().to_owned());
@@ -86,12 +90,12 @@ impl<'a, E: Send + 'a> First<'a, E> {
         self
     }
 
-    /// Waits for at most this time, up to a year. Returns `None` if no event has come by then.
+    /// Waits for at most this duration, which can be up to a year. Returns `None` if no event has occurred by then.
     pub fn timeout(self, timeout: Duration) -> BoxFuture<'a, Result<Option<E>, TaskError>> {
         Box::pin(self.wait(When::In(timeout)))
     }
 
-    /// Does the same as [`Self::timeout`] until a date, by the wall clock of the master.
+    /// Like [`Self::timeout`], but waits until a point in time, according to the master's wall clock.
     pub fn until(self, date: SystemTime) -> BoxFuture<'a, Result<Option<E>, TaskError>> {
         Box::pin(self.wait(When::At(unix_time(date))))
     }

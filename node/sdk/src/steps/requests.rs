@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::step_refusal::StepRefusal;
 
 impl Client {
-    /// Returns the steps of a task with their values, in the order in which the cluster has recorded them.
+    /// Returns the steps of a task with their values, in the order in which the cluster recorded them.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -24,8 +24,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::NotFound`] if there is no such task, and [`Error::Invalid`] while a node of an earlier release is in
-    /// the cluster; see [`Error`].
+    /// [`Error::NotFound`] if there is no such task; see [`Error`].
     pub async fn steps(&self, task: TaskId) -> Result<Vec<StepRecord>, Error> {
         let (mut query, mut steps) = (StepQuery::new(task), Vec::<StepRecord>::new());
         loop {
@@ -39,8 +38,9 @@ impl Client {
         Ok(steps)
     }
 
-    /// Sends a signal to a task, as JSON of at most 256 KiB. The task gets it even if it begins to wait later. Sending
-    /// the same value again has no effect.
+    /// Sends a signal to a task. The value is serialized as JSON, of at most 256 KiB. The task receives the signal even
+    /// if it starts to wait for it only later. Sending the same value again has no effect. To send several values under
+    /// one name, use [`Self::send_signal`].
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -51,14 +51,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Step`] if the signal has another value already, or if its wait has timed out. [`Error::Ended`] if the
-    /// task has ended without it; see [`Error`].
+    /// [`Error::Step`] if the signal already has a different value, or if the wait for it has timed out.
+    /// [`Error::Ended`] if the task has finished without receiving the signal; see [`Error`].
     pub async fn signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let value = encode(value)?;
         self.signal_raw(task, name, value).await
     }
 
-    /// Does the same as [`Self::signal`] with a value in bytes.
+    /// Like [`Self::signal`], but takes the value as raw bytes.
     ///
     /// # Errors
     ///
@@ -69,8 +69,9 @@ impl Client {
         self.write(Operation::Step { task, name: name.into(), action: StepAction::Signal(value) }).await.map(drop)
     }
 
-    /// Adds a signal to the queue of a task, as JSON of at most 256 KiB. Its waits take the signals of one name in order,
-    /// each once, also after a restart.
+    /// Adds a signal to a task's signal queue. The value is serialized as JSON, of at most 256 KiB. The task's waits
+    /// consume the signals with the same name in order, and each signal is consumed only once, even if the task
+    /// restarts.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -82,14 +83,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Step`] if the queue is full, and [`Error::Ended`] if the task has ended; see [`Error`].
+    /// [`Error::Step`] if the queue is full, and [`Error::Ended`] if the task has finished; see [`Error`].
     pub async fn send_signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let (id, value) = (format!("{:032x}", rand::random::<u128>()), encode(value)?);
         self.send_signal_raw(task, name, &id, value).await
     }
 
-    /// Does the same as [`Self::send_signal`] with a value in bytes, and an id of 1 to 128 bytes. Sending the same name
-    /// and id again has no effect while the signal is queued, or among the last 1,000 that the task has taken.
+    /// Like [`Self::send_signal`], but takes the value as raw bytes, and an id of 1 to 128 bytes for deduplication.
+    /// Sending the same name and id again has no effect while the signal is still queued, or while it is among the last
+    /// 1,000 signals that the task has consumed.
     ///
     /// # Errors
     ///
@@ -107,7 +109,8 @@ impl Client {
         self.write(Operation::Step { task, name: name.into(), action }).await.map(drop)
     }
 
-    /// Ends the pause of a task at once, with a remedy for its cause.
+    /// Resumes a paused task immediately. The remedy corrects the cause of the pause, for example by running a step
+    /// again.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -118,13 +121,13 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Step`] if the task is not paused, or if the remedy does not fit it; see [`Error`].
+    /// [`Error::Step`] if the task is not paused, or if the remedy does not apply to it; see [`Error`].
     pub async fn resume_task(&self, task: TaskId, remedy: Remedy) -> Result<(), Error> {
         self.write(Operation::Remedy { task, remedy }).await.map(drop)
     }
 
-    /// Ends a sleep of a task at once, or lets its wait for a signal time out. This also works before the task has come
-    /// to that step. So a test need not wait for three days.
+    /// Ends a task's sleep immediately, or makes its wait for a signal time out. This also works before the task has
+    /// reached that step. It is useful in tests of workflows that would otherwise wait for days.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -137,8 +140,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Step`] if the step with this name is of another kind, and [`Error::Ended`] if the task has ended
-    /// before it; see [`Error`].
+    /// [`Error::Step`] if the step with this name is of a kind that cannot be skipped, and [`Error::Ended`] if the task
+    /// finished before it reached the step; see [`Error`].
     pub async fn skip_wait(&self, task: TaskId, name: &str) -> Result<(), Error> {
         self.write(Operation::Step { task, name: name.into(), action: StepAction::Skip }).await.map(drop)
     }

@@ -12,8 +12,9 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
 impl TaskCx {
-    /// Ends this attempt, and lets the task begin anew with this input and without steps. It keeps its id, its key and
-    /// the signals that it has not taken. So a loop can run for years.
+    /// Ends this attempt and restarts the task from the beginning, with a new input and no stored steps. The task keeps
+    /// its id, its idempotency key and the signals that it has not consumed. Because the steps do not accumulate, a
+    /// task can use restarts to loop for years.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -29,12 +30,12 @@ impl TaskCx {
     /// }
     /// ```
     ///
-    /// The work so far is final: the effects are written, and no step is undone later. Children that still run are
-    /// cancelled. A child or a member of a job must keep its input.
+    /// A restart makes the work so far final: the effects are committed, and none of the earlier steps is undone later.
+    /// Children that are still running are cancelled. A child task or a task in a job must restart with the same input.
     ///
     /// # Errors
     ///
-    /// Only in a spawned task. Otherwise this does not return.
+    /// Fails only if it is awaited in a spawned task instead of the handler. Otherwise it never returns.
     pub fn restart<'a, T: Send + 'a>(
         &'a self,
         input: &(impl Serialize + ?Sized),
@@ -42,11 +43,11 @@ impl TaskCx {
         Box::pin(restart::<T>(self, serde_json::to_vec(&Sorted(input)).map(Bytes::from)))
     }
 
-    /// Does the same as [`Self::restart`] with an input in bytes.
+    /// Like [`Self::restart`], but takes the input as raw bytes.
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn restart_raw<'a, T: Send + 'a>(&'a self, input: impl Into<Bytes>) -> BoxFuture<'a, Result<T, TaskError>> {
         Box::pin(restart::<T>(self, Ok(input.into())))
     }

@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// A child or a timer that has begun. Await its [result](Self::result), or give it to [`TaskCx::first`]. Created by
-/// [`Child::start`](super::Child::start) and [`TaskCx::timer`].
+/// A handle to a child task or a timer that has been started. Await its [result](Self::result), or pass it to
+/// [`TaskCx::first`]. Created by [`Child::start`](super::Child::start) and [`TaskCx::timer`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -46,17 +46,18 @@ impl<'a, T: Send> Started<'a, T> {
         Self { cx, record, source: Source::Child(reader) }
     }
 
-    /// Returns the name of its step.
+    /// Returns the name of the step that started the child or the timer.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.record.name
     }
 
-    /// Waits for its end, like a [sleep](TaskCx::sleep), and returns the output of a child. This can be repeated.
+    /// Waits until the child or the timer has finished, and returns the child's output. While it waits, the task is
+    /// suspended, as in a [sleep](TaskCx::sleep). You can call this method more than once.
     ///
     /// # Errors
     ///
-    /// A fatal error if the child ends without a result. The handler may catch it.
+    /// A fatal error if the child finishes without a result. The handler may catch this error.
     pub fn result(&self) -> BoxFuture<'_, Result<T, TaskError>> {
         Box::pin(async move {
             let turn = Turn::open(self.cx, self.record.name.clone(), self.record.kind)?;

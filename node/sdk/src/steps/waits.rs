@@ -16,7 +16,7 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::schedules::unix_time;
 
-/// The wait for a signal. Await it to get the value, or give it a [timeout](Self::timeout). Created by
+/// A builder for a wait for a signal. Await it to get the signal's value, or add a [timeout](Self::timeout). Created by
 /// [`TaskCx::signal`].
 ///
 /// ```no_run
@@ -39,8 +39,9 @@ pub struct Signal<'a, T> {
 }
 
 impl TaskCx {
-    /// Sleeps for up to a year, without a slot, a permit or a process. The sleep is a [step](Self::step): it ends this
-    /// attempt, and returns in the next one. Its first run fixes its end, by the clock of the cluster.
+    /// Sleeps for up to a year, without occupying a slot, a permit or a process. The sleep is a [step](Self::step): it
+    /// ends the current attempt, and returns in the next attempt. The wake-up time is fixed when the task first reaches
+    /// the sleep, and is measured in cluster time.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -57,12 +58,12 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn sleep(&self, name: impl Into<String>, duration: Duration) -> BoxFuture<'_, Result<(), TaskError>> {
         Box::pin(sleep(self, name.into(), When::In(duration)))
     }
 
-    /// Does the same as [`Self::sleep`] until a date, by the wall clock of the master.
+    /// Like [`Self::sleep`], but sleeps until a point in time, according to the master's wall clock.
     ///
     /// ```no_run
     /// # use std::time::SystemTime;
@@ -74,16 +75,17 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn sleep_until(&self, name: impl Into<String>, date: SystemTime) -> BoxFuture<'_, Result<(), TaskError>> {
         Box::pin(sleep(self, name.into(), When::At(unix_time(date))))
     }
 
-    /// Begins a [sleep](Self::sleep) without waiting for it, for example as the deadline of several [races](Self::first).
+    /// Starts a timer, which is a [sleep](Self::sleep) that the task does not wait for yet. For example, one timer can
+    /// be the common deadline of several [races](Self::first).
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn timer(
         &self,
         name: impl Into<String>,
@@ -92,11 +94,11 @@ impl TaskCx {
         Box::pin(timer(self, name.into(), When::In(duration)))
     }
 
-    /// Does the same as [`Self::timer`] until a date, by the wall clock of the master.
+    /// Like [`Self::timer`], but the timer expires at a point in time, according to the master's wall clock.
     ///
     /// # Errors
     ///
-    /// Only in a spawned task.
+    /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn timer_until(
         &self,
         name: impl Into<String>,
@@ -105,9 +107,9 @@ impl TaskCx {
         Box::pin(timer(self, name.into(), When::At(unix_time(date))))
     }
 
-    /// Prepares the wait for a value that a client sends with [`Client::signal`](crate::client::Client::signal). The
-    /// wait is a [step](Self::step), and holds nothing, like a [sleep](Self::sleep). A signal that has come before is
-    /// returned at once.
+    /// Prepares a wait for a value that a client sends with [`Client::signal`](crate::client::Client::signal). The wait
+    /// is a [step](Self::step). While it waits, the task is suspended and occupies no slot, as in a
+    /// [sleep](Self::sleep). If the signal has already arrived, it is returned immediately.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -118,7 +120,8 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// Without a [timeout](Signal::timeout), a fatal error if no signal comes for 365 days, or if the wait is skipped.
+    /// A wait without a [timeout](Signal::timeout) returns a fatal error if no signal arrives within 365 days, or if
+    /// the wait is skipped.
     pub fn signal<T: DeserializeOwned + Send>(&self, name: impl Into<String>) -> Signal<'_, T> {
         let name: String = name.into();
         Signal { cx: self, source: name.clone(), name, value: PhantomData }
@@ -126,19 +129,21 @@ impl TaskCx {
 }
 
 impl<'a, T: DeserializeOwned + Send + 'a> Signal<'a, T> {
-    /// Names the signal apart from the wait. So each round of a loop can take the next one that
+    /// Sets the name of the signal, which by default is the name of the wait. This lets a loop give each of its waits a
+    /// unique name, such as `item-1` and `item-2`, while all of them consume the signals named `item` that
     /// [`Client::send_signal`](crate::client::Client::send_signal) has queued.
     pub fn of(self, signal: impl Into<String>) -> Self {
         Self { source: signal.into(), ..self }
     }
 
-    /// Waits for at most this time, up to a year. Returns `None` if no signal has come by then. The cluster refuses a
-    /// later one with the name of the wait, unless it is queued.
+    /// Waits for at most this duration, which can be up to a year. Returns `None` if no signal has arrived by then.
+    /// After the timeout, the cluster rejects a signal that has the name of this wait, unless it is sent as a queued
+    /// signal.
     pub fn timeout(self, timeout: Duration) -> BoxFuture<'a, Result<Option<T>, TaskError>> {
         self.into_first().timeout(timeout)
     }
 
-    /// Does the same as [`Self::timeout`] until a date, by the wall clock of the master.
+    /// Like [`Self::timeout`], but waits until a point in time, according to the master's wall clock.
     pub fn until(self, date: SystemTime) -> BoxFuture<'a, Result<Option<T>, TaskError>> {
         self.into_first().until(date)
     }

@@ -8,11 +8,11 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
-    /// Lets the records of these ended tasks give way when the cluster is short of room. So the results of a job may
-    /// together be larger than the quota. Returns the number of newly acknowledged tasks.
+    /// Acknowledges finished tasks, which allows the cluster to evict their records when it runs short of space. This
+    /// lets a job produce results whose total size exceeds the quota. Returns the number of newly acknowledged tasks.
     ///
-    /// The once key of a record that gives way lasts for two more minutes, or for the whole `keep` time if the task runs
-    /// at most once.
+    /// After a record is evicted, its idempotency key stays in effect for two more minutes. If the task runs at most
+    /// once, the key stays in effect for the whole retention period (`keep`).
     ///
     /// ```no_run
     /// # async fn example(client: tenure::Client, saved: Vec<tenure::TaskId>) -> Result<(), tenure::Error> {
@@ -22,7 +22,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`]. The call can be repeated.
+    /// See [`Error`]. It is safe to repeat the call.
     pub async fn acknowledge_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
         let mut count = 0;
         for part in tasks.chunks(MAX_FORGOTTEN) {

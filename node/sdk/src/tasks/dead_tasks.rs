@@ -19,7 +19,8 @@ use crate::tasks::replays::{Wanted, describe_dead, older, replay, submitted};
 use crate::tasks::search;
 use crate::tasks::search::Found;
 
-/// The conditions for [`Client::dead_tasks`]. All of them must hold. Without any, all tasks that failed are meant.
+/// A filter for [`Client::dead_tasks`]. A task must meet all of the conditions. The default filter matches all failed
+/// tasks.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -32,36 +33,38 @@ use crate::tasks::search::Found;
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadTasks {
-    /// Only tasks of this kind.
+    /// Only tasks of this task type.
     pub kind: Option<String>,
-    /// Only tasks that were submitted within this time.
+    /// Only tasks that were submitted at most this long ago.
     pub since: Option<Duration>,
-    /// Only tasks that were submitted after this one.
+    /// Only tasks that were submitted after the task with this id.
     pub after: Option<TaskId>,
-    /// Only tasks that were submitted before this one.
+    /// Only tasks that were submitted before the task with this id.
     pub before: Option<TaskId>,
-    /// Also tasks that were lost. They may have run, and were not allowed to run twice.
+    /// Includes lost tasks. A lost task is an at-most-once task whose worker died, so it may or may not have run.
     pub lost: bool,
 }
 
 impl Client {
-    /// Lists tasks that failed for good and were not replayed, oldest first, at most `limit`. The children of steps
-    /// are left out.
+    /// Lists up to `limit` dead tasks, oldest first. Dead tasks are Tenure's dead-letter queue: they have failed
+    /// permanently and have not been replayed. Child tasks that were submitted by steps are not listed.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn dead_tasks(&self, wanted: &DeadTasks, limit: u32) -> Result<Vec<TaskView>, Error> {
         Ok(find(self, wanted, limit, Duration::MAX).await?.tasks)
     }
 
-    /// Submits dead tasks again, and returns the new tasks in the same order. They have the same description and the
-    /// same limits, but another once key. Each dead task is replayed once: later calls return the same new task.
+    /// Submits dead tasks again, and returns the new tasks (the replays) in the same order. A replay has the same
+    /// definition and limits as the dead task, but a different idempotency key. Each dead task is replayed only once:
+    /// later calls return the same replay, so you can repeat a call that failed midway.
     ///
-    /// If a task died while it waited for others, its replay waits for those that still run or were replayed.
+    /// If a task died while it was waiting for its dependencies, its replay waits for the dependencies that are still
+    /// running or have been replayed.
     ///
-    /// A cancelled replay, and the cancelled undo task of a step, count as dead here. A task that was lost may have
-    /// run, and is replayed nevertheless. If the call fails midway, call it again.
+    /// You can also replay a cancelled replay, and the cancelled undo task of a step. A lost task is replayed even
+    /// though it may already have run.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -73,14 +76,14 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if one of the tasks is not dead or has no record; then none is replayed. The same while a
-    /// node of an earlier release is in the cluster; see [`Error`].
+    /// [`Error::Invalid`] if any of the tasks is not dead or has no record. In that case, no task is replayed. See
+    /// [`Error`] for the other errors.
     pub async fn replay_tasks(&self, tasks: &[TaskId]) -> Result<Vec<Submitted>, Error> {
         self.replay_tasks_with(tasks, TaskChanges::new()).await
     }
 
-    /// Does the same as [`Self::replay_tasks`] with other options. A replay that exists already does not change, and is
-    /// not [`fresh`](Submitted::fresh).
+    /// Like [`Self::replay_tasks`], but changes the options of the replays. If a task has already been replayed, the
+    /// existing replay is returned unchanged, and its field [`fresh`](Submitted::fresh) is false.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -97,8 +100,9 @@ impl Client {
         self.replay_named(tasks, changes, None).await
     }
 
-    /// Does the same as [`Self::replay_tasks`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an
-    /// amount, and those that are not named stay. A replay that exists already does not change.
+    /// Like [`Self::replay_tasks`], but changes the resources that the replays request, for example to
+    /// `[("memory", 16 << 30)]`. An amount of zero removes that resource, and resources that you do not name keep their
+    /// amounts. If a task has already been replayed, the existing replay is not changed.
     ///
     /// # Errors
     ///
@@ -111,13 +115,14 @@ impl Client {
         self.replay_tasks_with(tasks, TaskChanges::new().resources(amounts)).await
     }
 
-    /// Does the same as [`Self::replay_tasks`], but this step and all later ones run again, whatever their outcomes
-    /// were. They keep their keys. A replay that exists already does not change.
+    /// Like [`Self::replay_tasks`], but runs the named step and all later steps again, regardless of their stored
+    /// outcomes. The steps keep their idempotency keys. If a task has already been replayed, the existing replay is not
+    /// changed.
     ///
     /// # Errors
     ///
-    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task has not come to this step, or if its
-    /// steps are undone.
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task never reached this step, or if its
+    /// steps have been undone.
     pub async fn replay_tasks_from_step(
         &self,
         tasks: &[TaskId],
@@ -138,12 +143,12 @@ impl Client {
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }
 
-    /// Removes the records of dead tasks at once, and returns their number. Tasks in other states stay. If one of them
-    /// is a replay, the task that it replays is removed, too.
+    /// Removes the records of dead tasks immediately, and returns the number of removed tasks. Tasks in other states
+    /// are ignored. Removing a replay also removes the task that it replays.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
         let (mut all, mut followed) = (tasks.to_vec(), 0);
         while followed < all.len() {

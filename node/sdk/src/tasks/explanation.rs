@@ -26,8 +26,8 @@ use crate::error::Error;
 use crate::tasks::{details, held_tasks, outside};
 
 impl Client {
-    /// Explains in words why a task is in its present state, and why it had more than one attempt. Without a master,
-    /// the explanation says so and rests on the data of one node.
+    /// Explains in plain language why a task is in its current state and, if it has had several attempts, why. If the
+    /// cluster has no master, the explanation says so and is based on the data of a single node.
     ///
     /// # Errors
     ///
@@ -36,7 +36,8 @@ impl Client {
         Ok(Facts::read(self, task).await?.explanation())
     }
 
-    /// Returns the exact reasons why a task waits, with the number of workers for each. Returns `None` if it does not wait.
+    /// Returns the exact reasons why a task is waiting, each with the number of workers that it applies to. Returns
+    /// `None` if the task is not waiting.
     ///
     /// # Errors
     ///

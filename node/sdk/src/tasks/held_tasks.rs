@@ -14,9 +14,11 @@ use crate::error::Error;
 use crate::tasks::search::{Found, collect_pages};
 
 impl Client {
-    /// Returns the first held tasks after `after`, oldest first. There are fewer than `limit` only at the end.
+    /// Lists up to `limit` held tasks, oldest first, starting after the task `after`. The list is shorter than `limit`
+    /// only if there are no more held tasks.
     ///
-    /// A restore or a recovery holds each waiting task that runs at most once, because the lost cluster may have run it.
+    /// After a restore or a recovery, the cluster holds every waiting at-most-once task, because the lost cluster may
+    /// already have run it. Check whether each task has run, and then drop or release it:
     ///
     /// ```no_run
     /// # async fn example(client: tenure::Client, has_run: fn(tenure::TaskId) -> bool) -> Result<(), tenure::Error> {
@@ -29,27 +31,28 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn held_tasks(&self, after: Option<TaskId>, limit: u32) -> Result<Vec<TaskView>, Error> {
         let range = TaskRange::After(after.unwrap_or_default());
         Ok(find(self, TaskFilter::default(), range, limit, Duration::MAX).await?.tasks)
     }
 
-    /// Lets the [held](Self::held_tasks) ones of these tasks run, and returns their number. They still wait for their start
-    /// times, their limits and other tasks.
+    /// Releases [held tasks](Self::held_tasks) so that they can run, and returns the number of released tasks. Tasks
+    /// that are not held are ignored. A released task still waits for its start time, its limits and its dependencies.
     ///
     /// # Errors
     ///
-    /// See [`Error`]. Some tasks may be released then, and the call can be repeated.
+    /// See [`Error`]. After an error, some of the tasks may have been released. It is safe to repeat the call.
     pub async fn release_held_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
         decide(self, HeldVerdict::Release, tasks).await
     }
 
-    /// Cancels the [held](Self::held_tasks) ones of these tasks, and returns their number.
+    /// Cancels [held tasks](Self::held_tasks), and returns the number of cancelled tasks. Tasks that are not held are
+    /// ignored.
     ///
     /// # Errors
     ///
-    /// See [`Error`]. Some tasks may be cancelled then, and the call can be repeated.
+    /// See [`Error`]. After an error, some of the tasks may have been cancelled. It is safe to repeat the call.
     pub async fn drop_held_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
         decide(self, HeldVerdict::Drop, tasks).await
     }

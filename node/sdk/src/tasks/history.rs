@@ -13,7 +13,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
-    /// Lists ended tasks, the last end first, with the periods in which the cluster lacks some.
+    /// Searches the history of finished tasks, and returns the most recently finished tasks first. The result also
+    /// lists the gaps in the history: the periods for which the cluster is missing some tasks.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -28,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn task_history(&self, search: &HistorySearch) -> Result<HistoryPage, Error> {
         find(self, search.clone(), Duration::MAX).await
     }

@@ -9,8 +9,8 @@ use protocol::state::{self, TaskDefinition, TaskSpec};
 pub use self::failure::{Failure, informed};
 use crate::handler::exec::{self, Exec, Order};
 
-/// A task that the cluster submits once for a failed task, run of a schedule or job.
-/// [`Submit::into_hook`](super::submit::Submit::into_hook) makes one with further options.
+/// A failure hook: a task that the cluster submits once when a task, a run of a schedule or a job fails. To create a
+/// hook with more options, use [`Submit::into_hook`](super::submit::Submit::into_hook).
 ///
 /// ```
 /// use tenure::Hook;
@@ -23,13 +23,13 @@ use crate::handler::exec::{self, Exec, Order};
 pub struct Hook(pub(super) TaskDefinition);
 
 impl Hook {
-    /// Returns a hook that submits a task of this kind, with a [`Failure`] as its input.
+    /// Returns a hook that submits a task of the task type `kind`, with a [`Failure`] as its input.
     pub fn kind(kind: impl Into<String>) -> Self {
         Self(TaskSpec::new(kind, Bytes::new()).into())
     }
 
-    /// Returns a hook that runs a program with arguments. The program gets a [`Failure`] as JSON on stdin, and in the
-    /// variables `TENURE_FAILED_*`.
+    /// Returns a hook that runs a program with arguments. The program receives a [`Failure`] as JSON on stdin, and in
+    /// the environment variables `TENURE_FAILED_*`.
     pub fn command(words: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let command = words.into_iter().map(Into::into).collect();
         Self(TaskSpec::new(exec::KIND, Exec { command, ..Exec::default() }.payload()).into())
@@ -41,7 +41,7 @@ impl Hook {
         self
     }
 
-    /// Asks for an amount of a resource: `cpus`, `memory` in bytes, `gpus`, or a name of your own.
+    /// Requests an amount of a resource: `cpus`, `memory` in bytes, `gpus`, or a custom resource.
     pub fn resource(mut self, name: impl AsRef<str>, amount: u64) -> Self {
         self.0.options.resources.set(name.as_ref(), amount);
         self

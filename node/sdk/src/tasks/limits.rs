@@ -6,8 +6,9 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 impl Client {
-    /// Sets a limit on the tasks that name it with [`Submit::limit`](crate::tasks::submit::Submit::limit). Tasks that run already
-    /// continue, also if there are too many.
+    /// Sets a concurrency limit, a rate limit or both. The limit applies to the tasks that name it with
+    /// [`Submit::limit`](crate::tasks::submit::Submit::limit). Running tasks continue, even if they exceed the new
+    /// limit.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -23,18 +24,18 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the limit has no part or lets no task start, or while a node of an earlier release is in
-    /// the cluster; see [`Error`].
+    /// [`Error::Invalid`] if neither `at_once` nor `rate` is set, or if the limit would never let a task start; see
+    /// [`Error`].
     pub async fn set_limit(&self, name: impl Into<String>, limit: Limit) -> Result<(), Error> {
         self.change_limit(LimitOperation::Set { name: name.into(), limit }).await
     }
 
-    /// Lists limits in the order of their names, at most `count`. If `after` is given, the list begins after this name.
-    /// Names that tasks use and for which no limit is set are included.
+    /// Lists up to `count` limits, sorted by name. If `after` is given, the list begins after that name. The list
+    /// includes names that tasks refer to but for which no limit has been set.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn limits(&self, after: Option<String>, count: u32) -> Result<Vec<LimitView>, Error> {
         Ok(self.read(Query::Limits { after, limit: count }).await?.try_into()?)
     }
@@ -48,7 +49,7 @@ impl Client {
         Vec::try_from(self.read(Query::Limit(name.into())).await?)?.pop().ok_or(Error::NotFound)
     }
 
-    /// Removes a limit. Tasks that wait for it may start.
+    /// Removes a limit. Tasks that were waiting for it can start.
     ///
     /// # Errors
     ///

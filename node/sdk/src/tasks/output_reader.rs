@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::handler::exec::{self, Report};
 use crate::handler::outputs::{OutputFile, OutputFiles, StoredAnswer, StoredQuestion, Stream};
 
-/// A reader of the stdout or stderr of an ended command. It holds at most 1 MiB at a time.
+/// A reader for the stdout or stderr of a finished command. It keeps at most 1 MiB in memory.
 ///
 /// ```no_run
 /// # use std::io::Write as _;
@@ -46,17 +46,18 @@ enum Source {
 }
 
 impl Client {
-    /// Opens the whole stdout of an ended command, however large. For a task of another kind, it is the result.
+    /// Opens the complete stdout of a finished command, however large it is. If the task is not a command, the reader
+    /// returns the task's result.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the task has not ended, and [`Error::OutputLost`] if its worker has kept only the end; see
-    /// [`Error`].
+    /// [`Error::Invalid`] if the task has not finished, and [`Error::OutputLost`] if its worker kept only the end of
+    /// the output; see [`Error`].
     pub async fn stdout(&self, task: TaskId) -> Result<OutputReader, Error> {
         open(self, task, Stream::Stdout).await
     }
 
-    /// Opens the whole stderr of an ended command.
+    /// Opens the complete stderr of a finished command.
     ///
     /// # Errors
     ///
@@ -124,17 +125,20 @@ impl OutputReader {
         }
     }
 
-    /// Continues at this position, in bytes. Only a reader that begins at 0 can check the hash of the output.
+    /// Moves the reader to this byte offset. The reader can verify the hash of the output only if it reads from offset
+    /// 0.
     pub fn seek(&mut self, offset: u64) {
         (self.offset, self.hash) = (offset, (offset == 0).then(Sha256::new));
     }
 
-    /// Returns the next part, or `None` at the end. Cancellation safe. After an error, a further call tries again.
+    /// Returns the next chunk, or `None` at the end of the output. This method is cancellation safe. After an error,
+    /// you can call it again to retry.
     ///
     /// # Errors
     ///
-    /// [`Error::OutputUnavailable`] if the node with the output does not answer. [`Error::OutputLost`] if the file is
-    /// removed or damaged; a wrong hash is reported in place of the last part.
+    /// [`Error::OutputUnavailable`] if the node that stores the output does not respond, and [`Error::OutputLost`] if
+    /// the file has been removed or is damaged. If the hash does not match, the error is returned instead of the last
+    /// chunk.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         if self.offset >= self.size() {
             return Ok(None);

@@ -11,47 +11,51 @@ use crate::error::Error;
 use crate::tasks::outside;
 
 impl Client {
-    /// Lists the kinds of task that have unfinished tasks or are paused, in the order of their names, at most `limit`.
-    /// If `after` is given, the list begins after this name.
+    /// Lists up to `limit` task types that have unfinished tasks or are paused, sorted by name. If `after` is given,
+    /// the list begins after that name.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn kinds(&self, after: Option<String>, limit: u32) -> Result<Vec<KindView>, Error> {
         Ok(self.read(Query::Kinds { after, limit }).await?.try_into()?)
     }
 
-    /// Starts no attempt of this kind of task until [`resume_kind`](Self::resume_kind). Attempts that run continue, and
-    /// new tasks are accepted.
+    /// Pauses a task type: none of its tasks starts an attempt until you call [`resume_kind`](Self::resume_kind).
+    /// Running attempts continue, and the cluster still accepts new tasks.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn pause_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
         self.pause(PauseOperation::PauseKind(kind.into())).await
     }
 
-    /// Accepts no new task of this kind until [`resume_kind`](Self::resume_kind). Those that exist continue.
+    /// Drains a task type: the cluster rejects new tasks of this type until you call
+    /// [`resume_kind`](Self::resume_kind). Existing tasks continue.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn drain_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
         self.pause(PauseOperation::DrainKind(kind.into())).await
     }
 
-    /// Accepts and starts tasks of this kind again.
+    /// Resumes a paused or draining task type, so that the cluster accepts and starts its tasks again.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn resume_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
         self.pause(PauseOperation::ResumeKind(kind.into())).await
     }
 
-    /// Gives the worker of a node no more attempts until [`resume_worker`](Self::resume_worker), even if the node
-    /// restarts. Waits until its attempts have ended, but not longer than `timeout`. Returns the number of those that
-    /// still run. This includes the outside workers at that node. The id may also be that of one outside worker.
+    /// Drains the worker of a node, including the external workers that are connected to that node. The worker receives
+    /// no new attempts until you call [`resume_worker`](Self::resume_worker), even if the node restarts. To drain a
+    /// single external worker, pass its id as `node`.
+    ///
+    /// The call waits up to `timeout` for the running attempts to finish, and returns the number of attempts that are
+    /// still running.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -67,7 +71,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn drain_worker(&self, node: NodeId, timeout: Duration) -> Result<u32, Error> {
         let begin = Instant::now();
         self.pause(PauseOperation::DrainWorker(node)).await?;
@@ -81,20 +85,20 @@ impl Client {
         }
     }
 
-    /// Gives the worker of a node attempts again.
+    /// Resumes a drained worker, so that it receives attempts again.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn resume_worker(&self, node: NodeId) -> Result<(), Error> {
         self.pause(PauseOperation::ResumeWorker(node)).await
     }
 
-    /// Returns the kinds of task that are paused or draining, and the nodes whose workers are drained.
+    /// Returns the task types that are paused or draining, and the nodes whose workers are drained.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn pauses(&self) -> Result<PauseView, Error> {
         Ok(self.read(Query::Pauses).await?.try_into()?)
     }

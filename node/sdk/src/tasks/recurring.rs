@@ -11,7 +11,7 @@ use crate::tasks::hooks::Hook;
 use crate::tasks::schedules::define;
 use crate::tasks::submit::Submit;
 
-/// A schedule that is about to be set. Await it to set the schedule. Created by [`Client::recurring`].
+/// A builder for a schedule. Await it to create or replace the schedule. Created by [`Client::recurring`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -32,8 +32,9 @@ pub struct Recurring {
 }
 
 impl Client {
-    /// Prepares a schedule like [`set_schedule`](Self::set_schedule), for a task with any options but a key, dates and
-    /// `after`. [`Submit::start_in`] and [`Submit::deadline_in`] count from the submission of each run.
+    /// Like [`set_schedule`](Self::set_schedule), but takes the task as a [`Submit`] builder. The task can have any
+    /// option except an idempotency key, an absolute start time or deadline, and `after`. [`Submit::start_in`] and
+    /// [`Submit::deadline_in`] count from the submission of each run.
     pub fn recurring<T>(&self, name: impl Into<String>, timing: Timing, task: Submit<T>) -> Recurring {
         let schedule = task.into_definition().map(|task| ScheduleDefinition::new(timing, task));
         Recurring { client: self.clone(), name: name.into(), schedule }
@@ -41,17 +42,17 @@ impl Client {
 }
 
 impl Recurring {
-    /// Sets the effect of a date while an earlier run has not ended. The default is [`Overlap::Skip`].
+    /// Sets what happens when a run is due before an earlier run has finished. The default is [`Overlap::Skip`].
     pub fn overlap(self, overlap: Overlap) -> Self {
         self.with(|schedule| schedule.overlap = overlap)
     }
 
-    /// Sets the effect of dates that pass without a master. The default is [`Missed::Once`].
+    /// Sets what happens to runs that become due while the cluster has no master. The default is [`Missed::Once`].
     pub fn missed(self, missed: Missed) -> Self {
         self.with(|schedule| schedule.missed = missed)
     }
 
-    /// Submits this hook for each run that fails for good or is lost.
+    /// Sets a hook that the cluster submits for each run that fails permanently or is lost.
     pub fn on_failure(self, hook: Hook) -> Self {
         self.with(|schedule| schedule.on_failure = Some(Box::new(hook.into())))
     }

@@ -16,8 +16,9 @@ use crate::error::Error;
 use crate::tasks::hooks::Hook;
 
 impl Client {
-    /// Adds a schedule, or replaces the one with this name. Each date of it submits the task once, also across changes of
-    /// the master. A paused schedule stays paused. A [hook](Self::set_schedule_with_hook) is removed.
+    /// Creates a schedule, or replaces the schedule with this name. The cluster submits the task once for each
+    /// scheduled time, even if the master changes. When you replace a schedule, it stays paused if it was paused, and
+    /// its [hook](Self::set_schedule_with_hook) is removed.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -34,18 +35,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the expression, the time zone or the interval is invalid, or while a node of an earlier
-    /// release is in the cluster; see [`Error`].
+    /// [`Error::Invalid`] if the cron expression, the time zone or the interval is invalid; see [`Error`].
     pub async fn set_schedule(&self, name: impl Into<String>, schedule: Schedule) -> Result<(), Error> {
         define(self, name.into(), schedule.into()).await
     }
 
-    /// Adds or replaces a schedule like [`set_schedule`](Self::set_schedule). Each run that fails for good or is lost
-    /// submits the hook once.
+    /// Like [`set_schedule`](Self::set_schedule), but with a failure hook. The cluster submits the hook once for each
+    /// run that fails permanently or is lost.
     ///
     /// # Errors
     ///
-    /// Those of [`set_schedule`](Self::set_schedule). A hook of more than 8 KiB is refused.
+    /// The same as for [`set_schedule`](Self::set_schedule). The cluster also rejects a hook that is larger than 8 KiB.
     pub async fn set_schedule_with_hook(
         &self,
         name: impl Into<String>,
@@ -57,11 +57,11 @@ impl Client {
         define(self, name.into(), schedule).await
     }
 
-    /// Lists schedules in the order of their names, at most `limit`. If `after` is given, the list begins after this name.
+    /// Lists up to `limit` schedules, sorted by name. If `after` is given, the list begins after that name.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn schedules(&self, after: Option<String>, limit: u32) -> Result<Vec<ScheduleView>, Error> {
         Ok(read(self, ScheduleRange::page(after, limit)).await?.into_iter().map(ScheduleView::from).collect())
     }
@@ -75,7 +75,7 @@ impl Client {
         named(self, &name.into()).await.map(ScheduleView::from)
     }
 
-    /// Removes a schedule. Its tasks continue.
+    /// Removes a schedule. Tasks that it has already submitted continue.
     ///
     /// # Errors
     ///
@@ -84,7 +84,7 @@ impl Client {
         self.order(ScheduleOperation::Remove(name.into())).await.map(drop)
     }
 
-    /// Lets a schedule submit no tasks until [`resume_schedule`](Self::resume_schedule).
+    /// Pauses a schedule: it submits no tasks until you call [`resume_schedule`](Self::resume_schedule).
     ///
     /// # Errors
     ///
@@ -93,7 +93,7 @@ impl Client {
         self.order(ScheduleOperation::Pause(name.into())).await.map(drop)
     }
 
-    /// Lets a paused schedule continue with its next date. The dates during the pause submit nothing.
+    /// Resumes a paused schedule at its next scheduled time. Runs that were due during the pause are skipped.
     ///
     /// # Errors
     ///
@@ -104,7 +104,7 @@ impl Client {
         self.order(ScheduleOperation::Resume { name, next }).await.map(drop)
     }
 
-    /// Submits the task of a schedule at once, also if the schedule is paused. Returns the task.
+    /// Submits the task of a schedule immediately, even if the schedule is paused. Returns the id of the new task.
     ///
     /// # Errors
     ///

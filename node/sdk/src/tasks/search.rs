@@ -21,8 +21,8 @@ pub struct Found {
     pub next: Option<TaskId>,
 }
 
-/// The waiting tasks that [`Client::purge_tasks`] removes. All conditions must hold. Without any, all waiting tasks are
-/// removed.
+/// A filter that selects the waiting tasks that [`Client::purge_tasks`] removes. A task must meet all of the
+/// conditions. The default filter matches all waiting tasks.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -35,15 +35,15 @@ pub struct Found {
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Purge {
-    /// Only tasks of this kind.
+    /// Only tasks of this task type.
     pub kind: Option<String>,
-    /// Only tasks that were submitted within this time.
+    /// Only tasks that were submitted at most this long ago.
     pub since: Option<Duration>,
-    /// Only tasks that were submitted after this one.
+    /// Only tasks that were submitted after the task with this id.
     pub after: Option<TaskId>,
-    /// Only tasks that were submitted before this one.
+    /// Only tasks that were submitted before the task with this id.
     pub before: Option<TaskId>,
-    /// The reason, which clients that wait for the tasks see.
+    /// The reason for the cancellation, which is shown to clients that are waiting for the tasks.
     pub reason: String,
 }
 
@@ -57,7 +57,7 @@ pub struct Purged {
 }
 
 impl Client {
-    /// Searches all stored tasks and returns the newest ones that match the condition, at most `limit`.
+    /// Searches all stored tasks, and returns the newest tasks for which the predicate returns true, up to `limit`.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -85,14 +85,15 @@ impl Client {
         Ok(found)
     }
 
-    /// Removes tasks that wait for a worker, and returns their number. Tasks that run continue.
+    /// Removes tasks that are waiting for a worker, and returns how many were removed. Running tasks continue.
     ///
-    /// Clients that wait for a removed task see it as cancelled. Its record, and the room that it takes, last for
-    /// another ten seconds. If the call fails midway, some tasks are removed already; call it again to remove the rest.
+    /// A client that is waiting for a removed task sees it as cancelled. The task's record is kept for another ten
+    /// seconds, and counts against the quota during that time. If the call fails midway, some tasks have already been
+    /// removed; repeat the call to remove the rest.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn purge_tasks(&self, mut tasks: Purge) -> Result<u64, Error> {
         let mut all = 0;
         loop {

@@ -23,8 +23,8 @@ use crate::tasks::hooks::Hook;
 use crate::tasks::once_keys::KeyUse;
 use crate::tasks::schedules::unix_time;
 
-/// A task that is about to be recorded. Await it to record the task. Created by [`Client::submit`] and
-/// [`Client::submit_raw`].
+/// A builder for a task submission. Set the task's options, and then await the builder to submit the task. Created by
+/// [`Client::submit`] and [`Client::submit_raw`].
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Submit<T> {
     decode: Decode<T>,
 }
 
-/// A handle to a recorded task.
+/// A handle to a submitted task. Use it to wait for the result, inspect the task or cancel it.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -82,7 +82,7 @@ enum Expected {
 pub(crate) type Decode<T> = fn(Bytes) -> Result<T, Error>;
 
 impl Client {
-    /// Prepares a task for a handler. Await the result to record the task.
+    /// Prepares a task for the handler `H`. Await the returned builder to submit the task.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -100,18 +100,20 @@ impl Client {
         Submit::typed::<H>(self.clone(), &input)
     }
 
-    /// Prepares a task whose input and output are bytes. Await the result to record the task.
+    /// Prepares a task of the task type `kind`, with raw bytes as its input and output. Await the returned builder to
+    /// submit the task.
     pub fn submit_raw(&self, kind: impl Into<String>, payload: impl Into<Bytes>) -> Submit<Bytes> {
         Submit::raw(self.clone(), TaskSpec::new(kind, payload))
     }
 
-    /// Records any number of tasks, in order.
+    /// Submits any number of tasks, in order.
     ///
-    /// Up to 8,192 tasks with 1 MiB in total are recorded all or none. A longer list is checked as a whole, and then
-    /// recorded in several parts, one after the other. If that fails midway, [`Error::Partly`] lists the recorded
-    /// tasks. If each [`TaskSpec`] has a key, the same list can be submitted again, and no task is recorded twice.
+    /// A list of up to 8,192 tasks and 1 MiB in total is recorded atomically: either all tasks are recorded, or none. A
+    /// longer list is first validated as a whole, and then recorded in several consecutive batches. If that fails
+    /// midway, [`Error::Partly`] lists the tasks that were recorded. If every [`TaskSpec`] has an idempotency key, you
+    /// can submit the same list again, and no task is recorded twice.
     ///
-    /// During an upgrade, a list near the limit may also be recorded in parts.
+    /// During an upgrade of the cluster, a list that is close to these limits may also be recorded in several batches.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -149,8 +151,8 @@ impl Client {
         self.record(tasks.into_iter().map(TaskDefinition::from).collect()).await
     }
 
-    /// Records tasks that wait for a time or for other tasks, or have a deadline. All are recorded or none, up to 8,192
-    /// tasks with 1 MiB in total.
+    /// Submits tasks that have a start time, dependencies or a deadline. The list can have up to 8,192 tasks and 1 MiB
+    /// in total, and is recorded atomically.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -169,21 +171,20 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if a task waits for one that does not exist, or while a node of an earlier release is in the
-    /// cluster; see [`Error`].
+    /// [`Error::Invalid`] if a task depends on a task that does not exist; see [`Error`].
     pub async fn submit_planned(&self, tasks: Vec<(TaskSpec, TaskPlan)>) -> Result<Vec<Submitted>, Error> {
         self.record(tasks.into_iter().map(|(spec, plan)| TaskDefinition::new(spec, plan)).collect()).await
     }
 
-    /// Returns a handle to a task that was recorded earlier. Its output is returned as bytes. Another process may have
-    /// submitted the task.
+    /// Returns a handle to an existing task, which may have been submitted by another process. The handle returns the
+    /// output as bytes.
     #[must_use]
     pub fn task(&self, task: TaskId) -> Handle<Bytes> {
         Handle { client: self.clone(), task, is_fresh: false, expected: None, decode: Ok }
     }
 
-    /// Does the same as [`Self::task`] for a task of this handler, whose output is decoded. If the task has another kind,
-    /// [`Handle::result`] returns an error.
+    /// Like [`Self::task`], but for a task of the handler `H`, so that the handle decodes the output. If the task has a
+    /// different task type, [`Handle::result`] returns an error.
     #[must_use]
     pub fn task_of<H: TaskHandler<Output: DeserializeOwned>>(&self, task: TaskId) -> Handle<H::Output> {
         let expected = Some(Expected::Named(H::NAME));
@@ -203,17 +204,18 @@ impl<T> Submit<T> {
         Self { client, task, decode: from_json }
     }
 
-    /// Sets a key that makes repeated submissions safe. A second submission with the same key returns the task of the
-    /// first one, even if the input differs. This holds until an hour after the
-    /// task's end, or the time set with [`keep`](Self::keep).
+    /// Sets an idempotency key, which makes it safe to repeat the submission. A second submission with the same key
+    /// returns the first task instead of creating a new task, even if the input differs. The key stays in effect until
+    /// an hour after the task has finished, or for the retention period that you set with [`keep`](Self::keep).
     ///
-    /// All kinds share their keys. If the first task has another kind, [`Handle::result`] returns an error.
+    /// Idempotency keys are global, not per task type. If the key belongs to a task of a different type,
+    /// [`Handle::result`] returns an error.
     pub fn key(self, key: impl Into<String>) -> Self {
         self.with(|task| task.spec.once_key = Some(key.into()))
     }
 
-    /// Sets the number of retries after failed attempts. The default is three. An attempt does not count as failed if
-    /// its worker handed it back or died. `u32::MAX` retries without limit.
+    /// Sets the number of retries after failed attempts. The default is three, and `u32::MAX` retries without limit. An
+    /// attempt does not count as failed if its worker died or handed it back to the cluster.
     pub fn retries(self, retries: u32) -> Self {
         self.with(|task| task.choose(|chosen| chosen.retries = Some(retries)))
     }
@@ -223,8 +225,8 @@ impl<T> Submit<T> {
         self.with(|task| task.choose(|chosen| chosen.backoff = Some(backoff)))
     }
 
-    /// Sets the longest delay before a retry, at most 30 days. Without it, the doubling ends at an hour. With the value
-    /// of [`backoff`](Self::backoff), the delay does not grow.
+    /// Sets the maximum retry delay, which can be up to 30 days. By default, the delay stops doubling at one hour. For
+    /// a constant delay, pass the same value as to [`backoff`](Self::backoff).
     pub fn backoff_max(self, longest: Duration) -> Self {
         self.with(|task| task.choose(|chosen| chosen.backoff_max = Some(longest)))
     }
@@ -244,7 +246,8 @@ impl<T> Submit<T> {
         self.with(|task| task.spec.priority = priority)
     }
 
-    /// Runs the task at most once, without retries. It ends as *lost* if its worker vanishes.
+    /// Runs the task at most once, without retries. If its worker dies, the task finishes as *lost*: it may or may not
+    /// have run.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -268,76 +271,75 @@ impl<T> Submit<T> {
         self.with(|task| drop(task.spec.needs.insert(key.into(), value.into())))
     }
 
-    /// Asks for processors. See [`Self::resource`].
+    /// Requests a number of CPU cores. See [`Self::resource`].
     pub fn cpus(self, cpus: u64) -> Self {
         self.with(|task| task.options.resources.cpus = cpus)
     }
 
-    /// Asks for memory, in bytes. A command that uses more is stopped. See [`Self::resource`].
+    /// Requests memory, in bytes. A command that uses more than this amount is killed. See [`Self::resource`].
     pub fn memory(self, bytes: u64) -> Self {
         self.with(|task| task.options.resources.memory = bytes)
     }
 
-    /// Asks for GPUs, which no other attempt gets meanwhile. See [`Self::resource`].
+    /// Requests a number of GPUs, which each attempt has for its exclusive use. See [`Self::resource`].
     pub fn gpus(self, gpus: u64) -> Self {
         self.with(|task| task.options.resources.gpus = gpus)
     }
 
-    /// Asks for an amount of a resource that workers offer. The task waits until one worker has all its amounts free.
+    /// Requests an amount of a resource that workers offer. The task waits until all of its requested resources are
+    /// free on a single worker.
     ///
     /// ```no_run
     /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
     /// client.submit_raw("render", "scene 7").cpus(4).memory(8 << 30).resource("licence", 1).await?;
     /// # Ok(()) }
     /// ```
-    ///
-    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
     pub fn resource(self, name: impl AsRef<str>, amount: u64) -> Self {
         self.with(|task| task.options.resources.set(name.as_ref(), amount))
     }
 
-    /// Sets the tenant. At equal priority, the tenant that holds least goes first. So a tenant with very many
-    /// tasks does not hold up the others.
-    ///
-    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+    /// Sets the tenant: the customer or team that the task belongs to. Among tasks of equal priority, the tenant that
+    /// is currently using the least goes first, so a tenant with many tasks does not hold up the other tenants.
     pub fn tenant(self, tenant: impl Into<String>) -> Self {
         self.with(|task| task.options.tenant = Some(tenant.into()).filter(|tenant| !tenant.is_empty()))
     }
 
-    /// Sets the time for which the record is kept after the task ended, and with it the output and the key. The default
-    /// is an hour, the minimum ten seconds, the maximum 30 days. Without this call, a dead task stays for four days.
+    /// Sets the retention period: how long the task's record, including its output and its idempotency key, is kept
+    /// after the task has finished. The period can be between ten seconds and 30 days. The default is one hour, or four
+    /// days for a dead task (a task that failed permanently or was lost).
     pub fn keep(self, keep: Duration) -> Self {
         self.with(|task| task.choose_keep(keep))
     }
 
-    /// Lets the task start after this time at the earliest. The clock of the cluster counts it, which stands still without a
-    /// master.
+    /// Delays the start of the task by at least this duration. The delay is measured in cluster time, which does not
+    /// advance while the cluster has no master.
     pub fn start_in(self, span: Duration) -> Self {
         self.with(|task| task.plan.start = Some(When::In(span)))
     }
 
-    /// Lets the task start on this date at the earliest, by the wall clock of the master.
+    /// Sets the earliest time at which the task may start, according to the master's wall clock.
     pub fn start_at(self, date: SystemTime) -> Self {
         self.with(|task| task.plan.start = Some(When::At(unix_time(date))))
     }
 
-    /// Lets the task fail if it has not ended after this time. A worker that still runs it is told to stop, and a later
-    /// result does not count.
+    /// Sets a deadline: the task fails if it has not finished within this duration. A worker that is still running the
+    /// task is told to stop, and a late result is ignored.
     pub fn deadline_in(self, span: Duration) -> Self {
         self.with(|task| task.plan.deadline = Some(When::In(span)))
     }
 
-    /// Lets the task fail if it has not ended by this date, like [`deadline_in`](Self::deadline_in).
+    /// Like [`deadline_in`](Self::deadline_in), but sets the deadline as a point in time.
     pub fn deadline_at(self, date: SystemTime) -> Self {
         self.with(|task| task.plan.deadline = Some(When::At(unix_time(date))))
     }
 
-    /// Lets the task start when all of these tasks are done, at most 1,000. It fails if one of them ends without a result.
+    /// Makes the task depend on up to 1,000 other tasks. It starts when all of them have succeeded, and it fails if any
+    /// of them finishes without a result.
     pub fn after(self, tasks: impl IntoIterator<Item = TaskId>) -> Self {
         self.with(|task| task.plan.after.extend(tasks))
     }
 
-    /// Lets the task start when all tasks that it waits for have ended, however they end.
+    /// Lets the task start when all of its [dependencies](Self::after) have finished, whether or not they succeeded.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -351,38 +353,40 @@ impl<T> Submit<T> {
         self.with(|task| task.plan.any_end = true)
     }
 
-    /// Lets the task run only under the limit with this name, which [`Client::set_limit`] sets. While it waits for
-    /// that, it takes no slot of a worker. Call this again for further limits; a task can name 16. A name without a
-    /// limit has no effect until the limit is set.
+    /// Applies the limit with this name to the task. Use [`Client::set_limit`] to set the limit; until you do, the name
+    /// has no effect. A task that is waiting for a limit does not occupy a worker's slot. Call this method repeatedly
+    /// to apply up to 16 limits.
     pub fn limit(self, name: impl Into<String>) -> Self {
         self.with(|task| {
             task.plan.limits.names.insert(name.into());
         })
     }
 
-    /// Sets a header, such as a request id, which each attempt finds in `cx.headers()`. A task can have 32, with 16 KiB
-    /// together.
+    /// Sets a header, such as a request id, which every attempt can read with `cx.headers()`. A task can have up to 32
+    /// headers, with 16 KiB in total.
     pub fn header(self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.with(|task| {
             task.options.headers.insert(name.into(), value.into());
         })
     }
 
-    /// Lets only one task at a time run for this key.
+    /// Sets a concurrency key: of all tasks with this key, only one runs at a time. For example, use a customer's id to
+    /// keep that customer's tasks from overlapping.
     pub fn one_per(self, key: impl Into<String>) -> Self {
         self.with(|task| task.plan.limits.one_per = Some(key.into()))
     }
 
-    /// Lets an attempt go on for this long, at most a day, after its worker has lost the master. The next master adopts
-    /// it, unless the task was given to another worker or has ended.
+    /// Lets an attempt keep running for this duration, at most a day, after its worker has lost contact with the
+    /// master. The next master adopts the attempt, unless the task has been assigned to another worker or has finished
+    /// in the meantime.
     ///
-    /// Two attempts may then run at the same time. So the task cannot have limits, [`Self::one_per`] or undo tasks,
-    /// and cannot run at most once.
+    /// With this option, two attempts of the task may run concurrently. The task therefore cannot have limits,
+    /// [`Self::one_per`] or undo tasks, and it cannot be an at-most-once task.
     pub fn survive_outage(self, outage: Duration) -> Self {
         self.with(|task| task.options.survive_outage = outage)
     }
 
-    /// Sets the task that the cluster submits once if this one fails for good or is lost.
+    /// Sets the failure hook: a task that the cluster submits once if this task fails permanently or is lost.
     ///
     /// ```no_run
     /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
@@ -391,18 +395,16 @@ impl<T> Submit<T> {
     /// client.submit_raw("pay", "43").on_failure(urgent).await?;
     /// # Ok(()) }
     /// ```
-    ///
-    /// The submission returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
     pub fn on_failure(self, hook: Hook) -> Self {
         self.with(|task| task.options.on_failure = Some(hook.0.into()))
     }
 
-    /// Returns this task with all its options as the hook of a task, a schedule or a job. If its input is empty, it gets
-    /// the [`Failure`](super::hooks::Failure).
+    /// Converts this task, with all of its options, into a failure hook for a task, a schedule or a job. If the input
+    /// of this task is empty, the hook receives the [`Failure`](super::hooks::Failure) as its input.
     ///
     /// # Errors
     ///
-    /// [`Error::Codec`] if the input has no JSON form.
+    /// [`Error::Codec`] if the input cannot be serialized as JSON.
     pub fn into_hook(self) -> Result<Hook, Error> {
         self.task.map(Hook)
     }
@@ -456,21 +458,24 @@ impl<T> Handle<T> {
         self.task
     }
 
-    /// Returns true if this submission created the task, and false if its key belonged to an existing one.
+    /// Returns true if this submission created the task, and false if its idempotency key belonged to an existing task.
     #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.is_fresh
     }
 
-    /// Waits until the task has ended, without a time limit and across changes of the master. Cancellation safe:
-    /// dropping the future does not affect the task.
+    /// Waits until the task has finished, and returns its output. The wait has no time limit, and continues when the
+    /// master changes or the cluster has no quorum. This method is cancellation safe: dropping the future does not
+    /// affect the task.
+    ///
+    /// While a task handler waits here, its worker can use the handler's slot for another task. The awaited task can
+    /// therefore run even if all other slots are taken.
     ///
     /// # Errors
     ///
-    /// [`Error::Task`] if the task ended without a result, and at once [`Error::Invalid`] if the key of the submission,
-    /// or the id for [`Client::task_of`], belongs to another kind; see [`Error`]. A missing quorum does not end the wait.
-    ///
-    /// A handler that waits here lends its slot meanwhile, so the task can run even if all other slots are taken.
+    /// [`Error::Task`] if the task finished without a result. [`Error::Invalid`], without waiting, if the idempotency
+    /// key of the submission or the id that was passed to [`Client::task_of`] belongs to a task of a different type.
+    /// See [`Error`] for the other errors.
     pub async fn result(&self) -> Result<T, Error> {
         self.client.slot.lend_during(Some(self.task), self.end()).await
     }
@@ -490,7 +495,8 @@ impl<T> Handle<T> {
         }
     }
 
-    /// Returns the task as soon as it has ended, or its current state after `timeout`.
+    /// Waits up to `timeout` for the task to finish, and returns its state. If the timeout expires first, returns the
+    /// state of the unfinished task.
     ///
     /// # Errors
     ///
@@ -509,8 +515,8 @@ impl<T> Handle<T> {
         self.wait(Duration::ZERO).await
     }
 
-    /// Returns the worker's warning about the result of a task that is done, for example that its end may be missing.
-    /// Only workers outside of the nodes give warnings.
+    /// Returns the worker's warning about the result of a successful task, for example that the end of the output may
+    /// be missing. Only external workers report warnings.
     ///
     /// # Errors
     ///
@@ -519,11 +525,11 @@ impl<T> Handle<T> {
         Ok(details::warnings(&self.client, &[self.task]).await?.remove(&self.task))
     }
 
-    /// Cancels the task if it has not ended.
+    /// Cancels the task if it has not finished.
     ///
     /// # Errors
     ///
-    /// [`Error::Ended`] if the task has ended already; see [`Error`].
+    /// [`Error::Ended`] if the task has already finished; see [`Error`].
     pub async fn cancel(&self, reason: impl Into<String>) -> Result<(), Error> {
         self.client.write(Operation::Cancel { task: self.task, reason: reason.into() }).await.map(drop)
     }

@@ -10,13 +10,16 @@ use crate::handler::task_cx::TaskCx;
 use crate::tasks::submit::Submit;
 
 impl TaskCx {
-    /// Records a task that undoes a side effect of this attempt. Call this **before** the side effect.
+    /// Registers an undo task: a compensation, as in a saga, that reverses a side effect of this attempt. Call this
+    /// method **before** you cause the side effect.
     ///
-    /// If the attempt fails, is lost or cancelled, its undo tasks run, the last one first. The next attempt begins when
-    /// all of them have ended. If the result of the attempt is recorded, they never run.
+    /// If the attempt fails, is lost or is cancelled, its undo tasks run in reverse order of registration. The next
+    /// attempt begins when all of them have finished. If the result of the attempt is recorded, the undo tasks never
+    /// run.
     ///
-    /// An undo task may run although the side effect did not happen, and more than once. So its input should name the
-    /// side effect. The same undo task is recorded only once per attempt, and an attempt can have 64 of them.
+    /// An undo task may run more than once, and it may run although the side effect never happened. Its input should
+    /// therefore identify the side effect, as the payment reference does in the example. An attempt can have up to 64
+    /// undo tasks. Registering the same undo task twice in one attempt records it only once.
     ///
     /// ```no_run
     /// use tenure::prelude::*;
@@ -38,8 +41,8 @@ impl TaskCx {
     ///
     /// # Errors
     ///
-    /// [`Error::NotHeld`] if the attempt was taken back, and [`Error::Invalid`] while a node of an earlier release is
-    /// in the cluster; see [`Error`]. After any error, leave out the side effect.
+    /// [`Error::NotHeld`] if the cluster has revoked the attempt; see [`Error`]. After any error, do not cause the side
+    /// effect.
     pub async fn undo<H>(&self, input: H::Input) -> Result<(), Error>
     where
         H: TaskHandler<Input: Serialize>,
@@ -49,8 +52,8 @@ impl TaskCx {
         self.undo_with(TaskSpec::new(H::NAME, payload)).await
     }
 
-    /// Does the same as [`TaskCx::undo`] for a task with options, such as `cx.client().submit::<refund>(id).retries(9)`.
-    /// It cannot have a key, a start, a deadline, dependencies or limits.
+    /// Like [`TaskCx::undo`], but for an undo task with options, such as `cx.client().submit::<refund>(id).retries(9)`.
+    /// The undo task cannot have an idempotency key, a start time, a deadline, dependencies or limits.
     ///
     /// # Errors
     ///
@@ -59,7 +62,7 @@ impl TaskCx {
         self.client().undo_attempt(self.task(), self.fence(), task.into_definition()?).await
     }
 
-    /// Does the same as [`TaskCx::undo`] for a [`TaskSpec`] without a once key.
+    /// Like [`TaskCx::undo`], but takes a [`TaskSpec`], which must not have an idempotency key.
     ///
     /// # Errors
     ///
@@ -68,7 +71,7 @@ impl TaskCx {
         self.undo_with_resources(by, Vec::<(String, u64)>::new()).await
     }
 
-    /// Does the same as [`TaskCx::undo_with`] for an undo task that asks for amounts, such as `[("gpus", 1)]`.
+    /// Like [`TaskCx::undo_with`], but for an undo task that requests resources, such as `[("gpus", 1)]`.
     ///
     /// # Errors
     ///

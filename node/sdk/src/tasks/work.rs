@@ -24,8 +24,8 @@ pub struct Newest {
 }
 
 impl Client {
-    /// Returns the newest task that was submitted with this once key, or its last replay. The task may be only in the
-    /// [history](Self::task_history). Before cluster version 9, only the task that holds the key is found.
+    /// Returns the newest task that was submitted with this idempotency key or, if that task was replayed, its latest
+    /// replay. The search includes the [history](Self::task_history), so the returned task may no longer have a record.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;

@@ -4,7 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The parts of a command's output that its [`Report`](super::Report) lacks. It is the field `cut` of the task's output.
+/// A description of the parts of a command's output that are missing from its [`Report`](super::Report). This is the
+/// field `cut` of the task's output.
 ///
 /// ```
 /// use tenure::builtin::exec::Cut;
@@ -30,7 +31,8 @@ pub struct Cut {
 }
 
 impl Cut {
-    /// Parses the output of an `exec` task. Returns `None` if the output is whole, or is something else.
+    /// Parses the output of an `exec` task. Returns `None` if the output is complete, or if the bytes are not such an
+    /// output.
     ///
     /// ```
     /// # use tenure::builtin::exec::Cut;

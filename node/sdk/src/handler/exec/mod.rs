@@ -1,24 +1,27 @@
-//! `exec`: a kind of task that runs a command on the node's machine.
+//! The built-in task type `exec`, which runs a command on the node's machine.
 //!
 //! # Invariants
 //!
-//! * A command runs in a session of its own (`setsid`), so it has no terminal. Signals go to all process groups of the
-//!   session.
-//! * When the command itself has ended, its other processes have a limited time to finish. Then the session
-//!   is killed. With `keep_background`, it runs until it ends by itself, or the node does.
-//! * When the attempt's right ends or its time is up, the session gets SIGTERM, time to end, and then SIGKILL. When the
-//!   handler is dropped for any other reason, the session is killed at once.
-//! * A session that is seen with more memory than its task has asked for is killed at once, and the task fails.
-//! * The filters that a script has started for its own output get no SIGTERM.
-//! * Only a process that has left the session, or was kept, outlives the attempt. If the task has resources, none does on
-//!   Linux: all descendants count as part of the session, and the attempt waits for those that are kept.
-//! * On Linux, a command is also killed when the process of its node is killed. In the binary, so are all processes in
-//!   its session, and all its descendants if the task has resources (see `janitor`).
-//! * An output that may lack its beginning or its end has a [`Cut`].
-//! * The output of the task contains what the command has printed, even if the command failed or was stopped. Both
-//!   streams together have a limit. A stream that is too long loses its beginning, and its first line says so.
-//! * On a node, the whole of such a stdout is in a file (`outputs`), or else the attempt fails.
-//! * Effects that the command writes to the file `TENURE_EFFECTS` happen together with its result, or not at all.
+//! * A command runs in its own Unix session (`setsid`), so it has no terminal. Signals are sent to all process groups
+//!   in the session.
+//! * After the command itself has exited, its remaining processes have a limited time to finish, and then the session
+//!   is killed. With `keep_background`, they keep running until they exit or the node stops.
+//! * When the attempt is revoked or times out, the session receives SIGTERM and, after a grace period, SIGKILL. When
+//!   the handler is dropped for any other reason, the session is killed immediately.
+//! * If a session is found to use more memory than its task requested, it is killed immediately, and the task fails.
+//! * Filters that a script has started for its own output, such as `tee`, do not receive SIGTERM.
+//! * A process outlives the attempt only if it has left the session or was kept by `keep_background`. On Linux, no
+//!   process outlives the attempt of a task that requests resources: all descendants count as part of the session, and
+//!   the attempt waits for the processes that are kept.
+//! * On Linux, a command is also killed when the node's process is killed. If the node is the `tenure` binary, all
+//!   processes in the command's session are killed too, and so are all of the command's descendants if the task
+//!   requests resources (see `janitor`).
+//! * An output whose beginning or end may be missing has a [`Cut`].
+//! * The output of the task contains what the command printed, even if the command failed or was stopped. The combined
+//!   size of stdout and stderr is limited. A stream that is too long loses its beginning, and its first line says so.
+//! * A node stores the complete stdout in a file (`outputs`) if it is too long for the result. If the node cannot store
+//!   it, the attempt fails.
+//! * Effects that the command writes to the file named by `TENURE_EFFECTS` are committed atomically with its result.
 
 mod cut;
 mod group;
@@ -59,7 +62,7 @@ pub use waiting::Waiting;
 
 use super::word;
 
-/// The name of this kind of task.
+/// The name of this task type.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -86,14 +89,14 @@ pub const KIND: &str = protocol::access::EXEC;
 pub struct Exec {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// The input of the program, as text.
+    /// The standard input of the program, as a string.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,
-    /// The input of the program, as base64.
+    /// The standard input of the program, encoded as base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin_base64: Option<String>,
-    /// The folder in which the program runs. By default the folder in which the node runs, unless that is its
-    /// data folder.
+    /// The working directory of the program. The default is the node's working directory, unless that is the node's
+    /// data directory.
     #[serde(default, with = "word::path", skip_serializing_if = "Option::is_none")]
     pub folder: Option<PathBuf>,
     /// Additional environment variables.

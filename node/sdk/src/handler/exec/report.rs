@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{Cut, Usage};
 use crate::handler::outputs::OutputFiles;
 
-/// The output of an `exec` task, also of one that failed. [`Cut`] tells if it is whole, and [`Usage`] what it cost.
+/// The output of an `exec` task, whether it succeeded or failed. [`Cut`] tells you whether the output is complete, and
+/// [`Usage`] how much CPU time and memory the command used.
 ///
 /// ```
 /// use tenure::builtin::exec::Report;
@@ -22,15 +23,15 @@ pub struct Report {
     pub exit_code: Option<i32>,
     /// The signal that ended the command, if there was one.
     pub signal: Option<i32>,
-    /// The output of the command on stdout, or its end. [`Client::stdout`](crate::client::Client::stdout) reads all.
+    /// The command's stdout, or only its end if it was too long. [`Client::stdout`](crate::client::Client::stdout)
+    /// reads the complete stdout.
     pub stdout: Vec<u8>,
-    /// The output of the command on stderr. If it was too long, the first line says so, and the end of the output
-    /// follows.
+    /// The command's stderr. If it was too long, the first line says so and is followed by the end of the output.
     pub stderr: Vec<u8>,
 }
 
 impl Report {
-    /// Parses the output of an `exec` task. Returns `None` if it is something else.
+    /// Parses the output of an `exec` task. Returns `None` if the bytes are not such an output.
     ///
     /// ```
     /// # use tenure::builtin::exec::Report;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The processor time and the memory of a command with all its programs. It is the field `usage` of the task's output.
+/// The CPU time and memory used by a command and all of its child processes. This is the field `usage` of the task's
+/// output.
 ///
-/// Only the command's own pages count, each once: no page cache, swap or memory of GPUs. A file counts only in a tmpfs,
-/// if it is newer than the command and mapped for writing. A program that has called `setsid` counts while its parent
-/// runs, or if the task has resources.
+/// Only the command's own memory pages are counted, and each page is counted once. The page cache, swap and GPU memory
+/// are not counted. A file is counted only if it is on a tmpfs, is newer than the command, and is mapped for writing. A
+/// process that has called `setsid` is counted while its parent is running, or always if the task requests resources.
 ///
 /// ```
 /// use std::time::Duration;
@@ -21,16 +22,17 @@ use serde::{Deserialize, Serialize};
 #[serde(from = "UsageText", into = "UsageText")]
 #[non_exhaustive]
 pub struct Usage {
-    /// The time on all processors together, in user and system mode.
+    /// The total CPU time on all cores, in user and system mode.
     pub cpu_time: Option<Duration>,
-    /// The most resident memory that a sample has shown, in bytes. A very short command has no sample.
+    /// The highest resident memory that was sampled, in bytes. A very short command may exit before the first sample.
     pub peak_memory: Option<u64>,
-    /// The limit of its memory in bytes, if the command was killed for exceeding it.
+    /// The memory limit in bytes, if the command was killed for exceeding it.
     pub exceeded_limit: Option<u64>,
 }
 
 impl Usage {
-    /// Parses the output of an `exec` task. Returns `None` if nothing was measured, or the output is something else.
+    /// Parses the output of an `exec` task. Returns `None` if nothing was measured, or if the bytes are not such an
+    /// output.
     #[must_use]
     pub fn parse(output: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]

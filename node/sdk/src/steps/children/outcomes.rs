@@ -16,10 +16,11 @@ use crate::steps::order;
 use crate::steps::turn::{Turn, quoted};
 use crate::tasks::submit::{Decode, outcome};
 
-/// A child that has ended without a result.
+/// The outcome of a child task that finished without a result.
 ///
-/// As the error of a handler, it is [permanent](TaskError::fatal), because each attempt gets the same outcomes. Like
-/// [`TaskError`], it does not implement `Error`. Otherwise `?` would turn it into a retryable failure.
+/// If a handler returns this error, the failure is [permanent](TaskError::fatal), because every attempt sees the same
+/// outcomes. Like [`TaskError`], this type does not implement `Error`, because `?` would then convert it into a
+/// retryable failure.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -37,7 +38,7 @@ use crate::tasks::submit::{Decode, outcome};
 pub struct ChildError {
     /// The id of the child.
     pub task: TaskId,
-    /// The way in which it has ended.
+    /// The reason why the child has no result.
     pub end: TaskEnd,
     step: String,
 }

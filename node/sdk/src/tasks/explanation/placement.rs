@@ -4,7 +4,7 @@ use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{Need, Query, Resources, TaskState, WorkerView};
+use protocol::state::{Requirements, Query, Resources, TaskState, WorkerView};
 use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
 
 use super::{Facts, NAMED_MAX, reason};
@@ -108,9 +108,9 @@ impl Facts {
         })
     }
 
-    fn need(&self) -> Need {
+    fn need(&self) -> Requirements {
         let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
-        Need { resources: self.named_resources().rounded(), ..Need::new(self.task.kind.clone(), labels, false) }
+        Requirements { resources: self.named_resources().rounded(), ..Requirements::new(self.task.kind.clone(), labels, false) }
     }
 
     fn named_resources(&self) -> Resources {
@@ -254,7 +254,7 @@ pub fn needs_operator(group: &WorkerGroup) -> bool {
     group.unfit.is_some_and(|unfit| unfit.is_never() || unfit == Unfit::DRAINED)
 }
 
-fn suitable_nodes(Need { kind, labels, resources, .. }: &Need) -> String {
+fn suitable_nodes(Requirements { kind, labels, resources, .. }: &Requirements) -> String {
     let labels = if labels.is_empty() { "" } else { " and have its labels" };
     let amounts = if resources.is_empty() { String::new() } else { format!(" and offer {resources}") };
     format!("the nodes that run `{}`{labels}{amounts}", kind.escape_debug())

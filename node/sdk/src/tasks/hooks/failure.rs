@@ -22,7 +22,8 @@ use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 use crate::tasks::submit::PAUSE;
 
-/// The input of a [`Hook`](super::Hook). The fields from `kind` on are `None` if the record of the task is gone.
+/// The input of a [`Hook`](super::Hook), which describes the failure. If the record of the failed task has been
+/// removed, `kind` and all fields after it are `None`.
 ///
 /// ```
 /// use tenure::Failure;
@@ -38,13 +39,13 @@ use crate::tasks::submit::PAUSE;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The failure in one line, for people.
+    /// A human-readable description of the failure, in one line.
     pub text: String,
-    /// The schedule whose run has failed.
+    /// The name of the schedule, if a run of a schedule failed.
     pub schedule: Option<String>,
-    /// The job that has failed.
+    /// The name of the job, if a job failed.
     pub job: Option<String>,
-    /// The id of the task, of the run, or of one failed task of the job, such as `t42`.
+    /// The id of the failed task or run, such as `t42`. For a job, this is one of its failed tasks.
     pub task: Option<String>,
     /// The error message of that task, at most 1 KiB.
     pub error: String,
@@ -52,21 +53,21 @@ pub struct Failure {
     pub is_lost: bool,
     /// The number of tasks that failed or were lost.
     pub failed: u64,
-    /// The number of all tasks. A run has one.
+    /// The total number of tasks. For a run of a schedule, this is 1.
     pub total: u64,
-    /// True if the run has not failed, but had no worker at the next date of its schedule. It goes on waiting.
+    /// True if the run has not failed, but still had no worker at the next scheduled time. The run keeps waiting.
     pub has_no_worker: bool,
-    /// The kind of the task.
+    /// The task type.
     pub kind: Option<String>,
-    /// The once key of the task. For a replay, it is that of the first task.
+    /// The idempotency key of the task. For a replay, this is the key of the original task.
     pub key: Option<String>,
     /// The exit code, if the task is a command that has exited.
     pub exit_code: Option<i32>,
     /// The input of the task, if it is text.
     pub input: Option<String>,
-    /// The input of the task, if it is not text.
+    /// The input of the task in base64, if it is not text.
     pub input_base64: Option<String>,
-    /// The last 32 KiB of the output of the last attempt. For a command, it is stdout.
+    /// The last 32 KiB of the output of the last attempt. For a command, this is its stdout.
     pub output: Option<String>,
     /// The last 32 KiB of the stderr of a command.
     pub stderr: Option<String>,

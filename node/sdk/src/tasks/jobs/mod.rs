@@ -14,8 +14,8 @@ pub use self::upload::{member_of, weight_of};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// A handle to a job: a numbered set of tasks with a name. The cluster runs them and keeps their results, also after
-/// the client has ended. Created by [`Client::job`].
+/// A handle to a job: a named set of numbered tasks. The cluster runs the tasks and keeps their results, even after the
+/// client has exited. Created by [`Client::job`].
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -28,12 +28,13 @@ use crate::error::Error;
 /// # Ok(()) }
 /// ```
 ///
-/// A handle stays with the job that has answered it first.
+/// After its first response from the cluster, a handle is bound to that job. If the job is removed and a new job takes
+/// its name, the handle does not switch to the new job.
 ///
 /// # Errors
 ///
-/// Each call returns [`Error::NotFound`] if there is no such job, and [`Error::Job`] if a later job has taken its name.
-/// It returns [`Error::Invalid`] while a node of an earlier release is in the cluster.
+/// Every method returns [`Error::NotFound`] if there is no such job, and [`Error::Job`] if a later job has taken its
+/// name.
 #[derive(Debug)]
 pub struct Job {
     calls: JobCalls,
@@ -43,17 +44,17 @@ pub struct Job {
 }
 
 impl Client {
-    /// Returns a handle to the job with this name, without a request. [`Job::add`] creates the job.
+    /// Returns a handle to the job with this name, without contacting the cluster. [`Job::add`] creates the job.
     #[must_use]
     pub fn job(&self, name: impl Into<String>) -> Job {
         Job { calls: JobCalls::new(self.clone(), name.into(), None), new: NewJob::default(), added: None }
     }
 
-    /// Lists jobs in the order of their names, at most `limit`. If `after` is given, the list begins after this name.
+    /// Lists up to `limit` jobs, sorted by name. If `after` is given, the list begins after that name.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] while a node of an earlier release is in the cluster; see [`Error`].
+    /// See [`Error`].
     pub async fn jobs(&self, after: Option<String>, limit: u32) -> Result<Vec<JobView>, Error> {
         let mut jobs: Vec<JobView> = Vec::new();
         while jobs.len() < limit as usize {
@@ -71,54 +72,55 @@ impl Client {
 }
 
 impl Job {
-    /// Returns the counts, the rate and the settings. The cost does not depend on the size of the job.
+    /// Returns the job's task counts, rate and settings. The cost of the call does not depend on the size of the job.
     pub async fn status(&self) -> Result<JobView, Error> {
         self.calls.status().await
     }
 
-    /// Changes the settings that `options` names, all or none. Tasks that run go on.
+    /// Atomically changes the settings that are set in `options`. Running tasks continue.
     pub async fn configure(&self, options: JobOptions) -> Result<JobView, Error> {
         self.calls.change(JobAction::Configure(options.0)).await
     }
 
-    /// Starts no further task until [`Self::resume`]. Tasks that run go on. Needs cluster version 9.
+    /// Pauses the job: none of its tasks starts until you call [`Self::resume`]. Running tasks continue.
     pub async fn pause(&self) -> Result<JobView, Error> {
         self.configure(JobOptions(vec![JobSetting::Paused(true)])).await
     }
 
-    /// Lets the tasks of a paused job start again.
+    /// Resumes a paused job, so that its tasks can start again.
     pub async fn resume(&self) -> Result<JobView, Error> {
         self.configure(JobOptions(vec![JobSetting::Paused(false)])).await
     }
 
-    /// Replaces the priority of the unfinished tasks, and of those that are added or retried later. A higher one goes
-    /// first. Needs cluster version 9.
+    /// Changes the priority of the job's unfinished tasks, and of all tasks that are added or retried later. Tasks with
+    /// a higher priority start first.
     pub async fn set_priority(&self, priority: i32) -> Result<JobView, Error> {
         self.configure(JobOptions(vec![JobSetting::Priority(priority)])).await
     }
 
-    /// Runs the failed and the cancelled tasks again, and returns their number. Each keeps its number in the job, and
-    /// gets a new id.
+    /// Runs the failed and the cancelled tasks again, and returns how many were retried. Each task keeps its number in
+    /// the job, but gets a new task id.
     ///
     /// # Errors
     ///
-    /// [`Error::PartlyRetried`] if the call fails after some of them; see [`Error`].
+    /// [`Error::PartlyRetried`] if the call fails after some of the tasks have been retried; see [`Error`].
     pub async fn retry(&self) -> Result<u64, Error> {
         self.calls.retry(&WantedRetry::default()).await
     }
 
-    /// Does the same as [`Self::retry`] with other options. All but resources need cluster version 9.
+    /// Like [`Self::retry`], but changes the options of the retried tasks.
     pub async fn retry_with(&self, changes: TaskChanges) -> Result<u64, Error> {
         self.calls.retry(&WantedRetry { changes, ..WantedRetry::default() }).await
     }
 
-    /// Does the same as [`Self::retry`], and includes lost tasks. These may have run already.
+    /// Like [`Self::retry`], but also retries lost tasks, which may already have run.
     pub async fn retry_with_lost(&self) -> Result<u64, Error> {
         self.calls.retry(&WantedRetry { with_lost: true, ..WantedRetry::default() }).await
     }
 
-    /// Does the same as [`Self::retry`] with other amounts, such as `[("memory", 16 << 30)]`. Zero removes an amount,
-    /// and those that are not named stay.
+    /// Like [`Self::retry`], but changes the resources that the retried tasks request, for example to
+    /// `[("memory", 16 << 30)]`. An amount of zero removes that resource, and resources that you do not name keep their
+    /// amounts.
     pub async fn retry_with_resources(
         &self,
         amounts: impl IntoIterator<Item = (impl Into<String>, u64)>,
@@ -126,24 +128,26 @@ impl Job {
         self.retry_with(TaskChanges::new().resources(amounts)).await
     }
 
-    /// Runs the tasks with these numbers again, even if they are done, and returns their number. Those that have not
-    /// ended are left out.
+    /// Runs the tasks with these numbers again, even if they succeeded, and returns how many were retried. Tasks that
+    /// have not finished are skipped.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if one of them is lost or does not exist, and [`Error::TooLarge`] for more than 1,024.
+    /// [`Error::Invalid`] if any of the tasks is lost or does not exist, and [`Error::TooLarge`] for more than 1,024
+    /// numbers.
     pub async fn retry_tasks(&self, numbers: &[u64]) -> Result<u64, Error> {
         self.calls
             .retry(&WantedRetry { numbers: Some(numbers.iter().copied().collect()), ..WantedRetry::default() })
             .await
     }
 
-    /// Cancels the tasks that have not ended. None starts afterwards, and [`Self::wait`] returns when all have stopped.
+    /// Cancels the job's unfinished tasks. No task starts afterwards, and [`Self::wait`] returns when all running tasks
+    /// have stopped.
     pub async fn cancel(&self) -> Result<JobView, Error> {
         self.calls.change(JobAction::Cancel).await
     }
 
-    /// Cancels the job, and removes it with its results. Its name is free at once.
+    /// Cancels the job and removes it, together with its results. Its name can be reused immediately.
     pub async fn remove(&self) -> Result<(), Error> {
         self.calls.remove().await
     }

@@ -9,8 +9,8 @@ use protocol::state::JobSetting;
 use super::Job;
 use crate::tasks::hooks::Hook;
 
-/// Settings for [`Job::options`] and [`Job::configure`]. A setting that is not named stays, and `None` returns it to
-/// its default.
+/// Settings for [`Job::options`] and [`Job::configure`]. A setting that you do not set keeps its current value, and
+/// passing `None` resets it to its default.
 ///
 /// ```no_run
 /// # use tenure::prelude::*;
@@ -24,22 +24,25 @@ use crate::tasks::hooks::Hook;
 pub struct JobOptions(pub(super) Vec<JobSetting>);
 
 impl JobOptions {
-    /// Sets the number of tasks that may run at the same time. By default, only the workers limit it.
+    /// Sets the maximum number of the job's tasks that run concurrently. By default, only the capacity of the workers
+    /// limits this number.
     pub fn max_running(self, tasks: impl Into<Option<u32>>) -> Self {
         self.with(JobSetting::MaxRunning(tasks.into()))
     }
 
-    /// Sets the number of failed or lost tasks at which the job cancels those that wait. By default, it goes on.
+    /// Sets the number of failed or lost tasks at which the job cancels its waiting tasks. By default, the job
+    /// continues no matter how many tasks fail.
     pub fn max_failures(self, tasks: impl Into<Option<u64>>) -> Self {
         self.with(JobSetting::MaxFailures(tasks.into()))
     }
 
-    /// Sets the time for which the job and its results are kept after its end: three days by default, at most 30.
+    /// Sets the retention period: how long the job and its results are kept after the job has finished. The default is
+    /// three days, and the maximum is 30 days.
     pub fn keep(self, keep: impl Into<Option<Duration>>) -> Self {
         self.with(JobSetting::Keep(keep.into()))
     }
 
-    /// Sets the task that the cluster submits once if the job ends with failures.
+    /// Sets the failure hook: a task that the cluster submits once if the job finishes with failures.
     pub fn on_failure(self, hook: impl Into<Option<Hook>>) -> Self {
         self.with(JobSetting::OnFailure(hook.into().map(|hook| Box::new(hook.into()))))
     }

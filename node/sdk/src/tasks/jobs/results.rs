@@ -17,7 +17,7 @@ use crate::job_refusal::JobRefusal;
 use crate::tasks::search::PAGE;
 use crate::tasks::submit::{Decode, PAUSE, SLICE, from_json, outcome};
 
-/// An ended task of a job.
+/// The result of one finished task of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobResult<T> {
@@ -25,29 +25,32 @@ pub struct JobResult<T> {
     pub number: u64,
     /// The id of the task.
     pub task: TaskId,
-    /// The output, or [`Error::Task`] if the task has none. [`Error::Codec`] if the output is no `T`.
+    /// The output of the task. This is [`Error::Task`] if the task finished without a result, and [`Error::Codec`] if
+    /// the output cannot be decoded as a `T`.
     pub output: Result<T, Error>,
     /// The worker's warning about the output, for example that its end may be missing.
     pub warning: Option<String>,
 }
 
 impl Job {
-    /// Waits until the job has ended, with or without failures. The wait has no time limit, and outlasts a missing
-    /// quorum. Dropping the future does not affect the job.
+    /// Waits until the job has finished, with or without failures. The wait has no time limit, and continues while the
+    /// cluster has no quorum. Dropping the future does not affect the job.
     ///
-    /// A handler that waits here, or for [results](Self::results), lends its slot meanwhile.
+    /// While a task handler waits here or for [results](Self::results), its worker can use the handler's slot for
+    /// another task.
     pub async fn wait(&self) -> Result<JobView, Error> {
         let has_ended = |job: &JobView| job.ended.is_some();
         until(&self.calls, |wait| self.calls.wait(wait), has_ended, |job: &JobView| job.first_unfinished).await
     }
 
-    /// Returns the results in the order of their numbers, and waits for each like [`Self::wait`]. The stream ends after
-    /// the last task of the closed job. It holds one page at a time.
+    /// Returns a stream of the results, in the order of the task numbers. The stream waits for each result in the same
+    /// way as [`Self::wait`], and ends after the last task once the job is closed. It keeps only one page of results in
+    /// memory.
     ///
     /// # Errors
     ///
-    /// A task that has failed is no error of the stream: see [`JobResult::output`]. The last item is [`Error::Job`] if
-    /// the job was cancelled before it was closed.
+    /// A failed task does not make the stream fail; its error is in [`JobResult::output`]. If the job was cancelled
+    /// before it was closed, the last item is [`Error::Job`].
     pub fn results<H>(&self) -> BoxStream<'static, Result<JobResult<H::Output>, Error>>
     where
         H: TaskHandler<Output: DeserializeOwned + 'static>,
@@ -55,7 +58,7 @@ impl Job {
         self.decoded(from_json)
     }
 
-    /// Does the same as [`Self::results`] for tasks of any kinds, and returns their outputs as bytes.
+    /// Like [`Self::results`], but works for tasks of any type and returns their outputs as bytes.
     pub fn results_raw(&self) -> BoxStream<'static, Result<JobResult<Bytes>, Error>> {
         self.decoded(Ok)
     }

@@ -16,23 +16,24 @@ use crate::tasks::submit::{PART, Submit};
 use crate::tasks::summary::SUMMARY_MAX;
 
 impl Job {
-    /// Sets a hash or a version of all that must not change between two uploads, at most 256 bytes. The kinds and
-    /// inputs of the tasks are compared in any case.
+    /// Sets the job's signature, of at most 256 bytes: a hash or a version of everything that must not change between
+    /// two uploads of the job, such as the version of your code. [`Self::add`] fails if the job exists with a different
+    /// signature. The types and inputs of the tasks are always compared, so the signature need not cover them.
     #[must_use]
     pub fn signature(mut self, signature: impl Into<String>) -> Self {
         self.new.signature = signature.into();
         self
     }
 
-    /// Sets the text that lists show for a new job.
+    /// Sets the description that job lists show. It applies only if the job is new.
     #[must_use]
     pub fn description(mut self, description: impl Into<String>) -> Self {
         self.new.description = description.into();
         self
     }
 
-    /// Announces the exact number of tasks, and about the size of their inputs together. If they do not fit into the
-    /// quota, the job is refused before any task runs.
+    /// Declares the exact number of tasks and the approximate total size of their inputs. If they do not fit into the
+    /// quota, the cluster rejects the job before any task runs.
     #[must_use]
     pub fn expecting(mut self, tasks: u64, bytes: u64) -> Self {
         let summaries = bytes.min(tasks.saturating_mul(SUMMARY_MAX as u64));
@@ -40,22 +41,25 @@ impl Job {
         self
     }
 
-    /// Sets the settings of a new job. An existing job gets them in [`Self::close`], after it has accepted all tasks.
+    /// Sets the job's settings. A new job has them from the start. An existing job receives them in [`Self::close`],
+    /// after it has accepted all tasks.
     #[must_use]
     pub fn options(mut self, options: JobOptions) -> Self {
         self.new.settings = options.0;
         self
     }
 
-    /// Adds any number of tasks after those that this handle has added, and creates the job if it is missing. The tasks
-    /// may start at once. They cannot have a [key](Submit::key), or wait for [others](Submit::after).
+    /// Appends any number of tasks to the tasks that this handle has already added, and creates the job if it does not
+    /// exist. The tasks may start immediately. They cannot have an [idempotency key](Submit::key) or
+    /// [dependencies](Submit::after).
     ///
-    /// A call that fails or is dropped may have added some tasks. Repeat it with the same ones: none is added twice.
+    /// A call that fails or is dropped may have added some of the tasks. Repeat the call with the same tasks; no task
+    /// is added twice.
     ///
     /// # Errors
     ///
-    /// [`Error::Job`] if the job has other tasks under these numbers, or another signature. [`Error::Quota`] names the
-    /// quota that the job needs.
+    /// [`Error::Job`] if the job already has different tasks with these numbers, or a different signature.
+    /// [`Error::Quota`] if the job does not fit; the error names the quota that the job needs.
     pub async fn add<T>(&mut self, tasks: impl IntoIterator<Item = Submit<T>>) -> Result<(), Error> {
         let mut added = self.open().await?;
         let (mut part, mut bytes) = (Vec::new(), 0);
@@ -73,11 +77,11 @@ impl Job {
         Ok(())
     }
 
-    /// Declares that this handle has added all tasks, so that the job can end.
+    /// Declares that this handle has added all tasks, so that the job can finish.
     ///
     /// # Errors
     ///
-    /// [`Error::Job`] if the job has or expects another number of tasks.
+    /// [`Error::Job`] if the job has or expects a different number of tasks.
     pub async fn close(&mut self) -> Result<JobView, Error> {
         let total = self.open().await?;
         let job = self.calls.change(JobAction::Close { total }).await?;
