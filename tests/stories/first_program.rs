@@ -1,9 +1,9 @@
-//! Story: ten minutes to the first result. There is an empty crate with one dependency and the program of the README. A
-//! cluster and a task come from two other shells, and the program's own test uses three nodes.
+//! Story: a newcomer gets a first result, either by pasting the README's program and its three-node test into an empty
+//! crate, or by starting a cluster in one shell and submitting a task from another.
 //!
-//! The test takes the programs from the README, so it runs exactly what a newcomer pastes. Only the build time differs,
-//! because the crate uses the dependencies that the workspace has already built. A quick run leaves that
-//! build out, and the first program still runs as a doc test.
+//! The test takes the programs from the README, so it runs exactly the code that a newcomer pastes. The build is
+//! shorter, because the crate reuses the dependencies that the workspace has already built. A quick run skips that
+//! build, but the first program still runs as a doc test.
 
 use nix::sys::signal::Signal;
 
@@ -14,7 +14,7 @@ use crate::support::{Running, Turn, is_long, skipped, tenure};
 #[test]
 fn from_an_empty_crate_to_the_first_result() {
     let programs = programs();
-    let [program, test] = programs.as_slice() else { panic!("the first page has two programs: {programs:#?}") };
+    let [program, test] = programs.as_slice() else { panic!("the README has two programs: {programs:#?}") };
     assert!(program.lines().count() <= 25, "25 lines are enough");
     assert_eq!(program.matches("#[task]").count(), 1);
     if !is_long() {
@@ -23,6 +23,7 @@ fn from_an_empty_crate_to_the_first_result() {
 
     let (_turn, home) = (Turn::take_heavy(), tempfile::tempdir().expect("a temporary folder"));
     let empty = Crate::empty(home.path());
+    // Unlike the README, this keeps the default features. Without them, many dependencies would be built again.
     empty.cargo(&["add", "--offline", "--path", env!("CARGO_MANIFEST_DIR")]);
     empty.cargo(&["add", "--offline", "tokio", "--features", "macros,rt-multi-thread"]);
     empty.write("src/main.rs", &format!("{program}\n{test}"));
