@@ -20,8 +20,8 @@ pub fn check(text: &str) -> Result<(), String> {
     }
 }
 
-/// Returns an error message if a node cannot have this address. In addition to [`check`], it allows port 0, which stands for
-/// a free one, and IPv6 addresses without brackets.
+/// Returns an error if a node cannot have this address. In addition to [`check`], it allows port 0, which stands for a
+/// free one, and IPv6 addresses without brackets.
 pub(crate) fn check_own(text: &str) -> Result<(), String> {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     // The name of a network interface may follow after `%`.

@@ -1,7 +1,8 @@
-//! Answers that released nodes distinguish only by their text.
+//! Responses that released nodes distinguish only by their message.
 //!
-//! Released clients compare these texts, too, so nodes must keep them. A new distinction gets a field, not a text.
-//! These have no finer code, because the public types [`Diagnostic`] and [`Code`] can get no field or variant.
+//! Released clients compare these messages too, so nodes must not change them. A new distinction gets a field instead.
+//! These cases have no more specific code, because no field or variant can be added to the public types [`Diagnostic`]
+//! and [`Code`].
 
 use protocol::state::bounds::NO_ROOM_FOR_RESULT;
 
@@ -53,7 +54,7 @@ pub(crate) fn explained(error: Diagnostic) -> Diagnostic {
         .hint(format!("upgrade all nodes, or ask for no {field}"))
 }
 
-/// Returns true if the cluster has reached its quota. A draining kind has the same code.
+/// Returns true if the cluster has reached its quota. A draining task type has the same code.
 pub fn is_cluster_full(error: &Diagnostic) -> bool {
     error.code == Code::Quota && error.message.contains("the cluster is full")
 }

@@ -1,6 +1,6 @@
 //! Cron expressions, as `crontab(5)` describes them: `0 2 * * *`, `*/15 8-17 * * mon-fri`, `@daily`.
 //!
-//! Clocks change twice a year in many time zones. The rules for that are those of Debian's `cron(8)`:
+//! Clocks change twice a year in many time zones. These changes are handled as in Debian's `cron(8)`:
 //!
 //! * An expression whose minute or hour begins with `*` follows the real time. It has no dates in an hour that is
 //!   skipped, and has them again in an hour that is repeated.

@@ -1,4 +1,4 @@
-//! Error reports for users and programs, in one form for the command line and HTTP.
+//! Error reports for users and programs, with the same structure on the command line and over HTTP.
 //!
 //! A [`Diagnostic`] describes the failure, its causes and a remedy, and carries a [`Code`] that programs compare. The
 //! command line prints it as text (`error: … hint: … code: …`). HTTP sends it as a problem document (RFC 9457), which
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::escaping::line;
 
-/// An error report: the failure, its causes and a remedy.
+/// An error report: what failed, why it failed, and how to fix it.
 ///
 /// ```
 /// use tenure::prelude::*;
@@ -36,21 +36,21 @@ use crate::escaping::line;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The kind of failure, for programs.
+    /// The machine-readable error code.
     pub code: Code,
-    /// The failure, in lower case and without a full stop.
+    /// The error message, in lower case and without a full stop.
     pub message: String,
     /// The causes, one per line, for example one for each address that was tried.
     pub causes: Vec<String>,
-    /// A remedy.
+    /// A suggestion for how to fix the problem.
     pub hint: Option<String>,
-    /// True if the request may have been executed in spite of the failure.
+    /// True if the request may have been executed despite the error.
     pub maybe_applied: bool,
-    /// The master, if the answering node knows it.
+    /// The master, if the responding node knows it.
     pub master: Option<String>,
 }
 
-/// The kind of a failure, for programs.
+/// A machine-readable error code. Programs should compare the code, because the wording of a message can change.
 ///
 /// ```
 /// use tenure::diagnostic::Code;
@@ -61,43 +61,43 @@ pub struct Diagnostic {
 pub enum Code {
     /// The command line or the request is invalid.
     Usage,
-    /// The body is not JSON.
+    /// The request body is not valid JSON.
     MalformedJson,
-    /// The body is larger than allowed.
+    /// The request body is larger than allowed.
     TooLarge,
-    /// The values are invalid. A retry would fail, too.
+    /// The request contains invalid values, so a retry would fail too.
     Invalid,
-    /// No live node has a handler for this kind of task, or hosts this kind of actor.
+    /// No live node has a handler for this task type, or hosts this actor type.
     UnknownKind,
-    /// There is no such task, key or route.
+    /// The task, key or route does not exist.
     NotFound,
     /// There is no such session: it has ended, or never existed.
     NoSession,
     /// The route does not support this method.
     MethodNotAllowed,
-    /// The request comes from another web site or names an unknown host.
+    /// The request comes from another web site or is addressed to an unknown host name.
     Foreign,
     /// A precondition on a key failed.
     Conflict,
     /// The requested changes are too old and no longer stored.
     Compacted,
-    /// The right was granted to a later holder.
+    /// The fencing token is stale: the lock or other primitive was granted to a later holder.
     Fenced,
-    /// The task has ended already.
+    /// The task has already finished.
     Ended,
-    /// Another session holds the right or waits for it.
+    /// Another session holds the lock or other primitive, or is waiting for it.
     Held,
-    /// The right was lost.
+    /// The session has lost the lock or other primitive.
     Lost,
-    /// The outcome is recorded and will not change.
+    /// An outcome has already been recorded, and will not change.
     Settled,
-    /// A majority of the voters does not answer, or there is no master at the moment.
+    /// A majority of the voters is not responding, or there is no master at the moment.
     NoQuorum,
     /// Too many calls or tasks are in progress.
     Busy,
-    /// A limit of the cluster is reached.
+    /// The quota or another limit of the cluster has been reached.
     Quota,
-    /// There was no answer in time.
+    /// No response arrived in time.
     Deadline,
     /// The client's session ended.
     SessionExpired,
@@ -105,15 +105,15 @@ pub enum Code {
     Unreachable,
     /// The task failed, was cancelled or was lost.
     TaskFailed,
-    /// The time limit of the user (`--timeout`) has expired.
+    /// The time limit that the user set with `--timeout` has expired.
     Timeout,
     /// The user interrupted the command.
     Interrupted,
     /// The address is in use.
     PortInUse,
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     DataFolder,
-    /// This node belongs to another cluster than the one that it reached.
+    /// This node belongs to a different cluster than the nodes that it contacted.
     WrongCluster,
     /// The configuration is invalid.
     Config,
@@ -128,7 +128,7 @@ pub enum Code {
 }
 
 impl Diagnostic {
-    /// Creates a diagnostic with a message and no further details. A message above 8 KiB loses its middle.
+    /// Creates a diagnostic with a message and no further details. A message above 8 KiB is cut in the middle.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -151,7 +151,7 @@ impl Diagnostic {
         self
     }
 
-    /// Sets the remedy.
+    /// Sets the hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(bounded(hint));
@@ -250,7 +250,7 @@ impl Diagnostic {
         })
     }
 
-    /// Reads a problem document. Any other body becomes an internal error that quotes it.
+    /// Reads a problem document. Any other body is quoted in an internal error.
     ///
     /// ```
     /// use tenure::diagnostic::{Code, Diagnostic};
@@ -288,16 +288,16 @@ impl Diagnostic {
     }
 }
 
-/// Cuts a text that quotes a long input, and removes the tokens that a user has put in the wrong place.
+/// Shortens a string that quotes a long input, and removes any token that a user has put in the wrong place.
 fn bounded(text: impl Into<String>) -> String {
     let text = security::without_secrets(&text.into());
     if text.len() > TEXT_MAX { abridged(&text, TEXT_MAX).into_owned() } else { text }
 }
 
-/// Maximum length of a message, a cause or a hint, in bytes. It has room for the message of a failed task.
+/// Maximum length of a message, a cause or a hint, in bytes. It is large enough for the message of a failed task.
 const TEXT_MAX: usize = 8 * 1024;
 
-/// Maximum length of a quoted answer, in characters. It is enough for the full answer of `/readyz`.
+/// Maximum length of a quoted response, in characters. It is enough for the full response of `/readyz`.
 const QUOTE_MAX: usize = 1000;
 
 /// The role of a word in a printed diagnostic, which determines its colour.
@@ -376,30 +376,30 @@ impl Code {
             Self::MalformedJson => ("malformed-json", 400, 2, "Invalid JSON"),
             Self::TooLarge => ("too-large", 413, 2, "Larger than allowed"),
             Self::Invalid => ("invalid", 422, 2, "Invalid values"),
-            Self::UnknownKind => ("unknown-kind", 422, 2, "No node runs this kind of task or actor"),
+            Self::UnknownKind => ("unknown-kind", 422, 2, "Unknown task type or actor type"),
             Self::NotFound => ("not-found", 404, 5, "Not found"),
             Self::NoSession => ("no-session", 404, 5, "No such session"),
             Self::MethodNotAllowed => ("method-not-allowed", 405, 2, "Method not allowed"),
             Self::Foreign => ("foreign", 403, 2, "Origin or host not allowed"),
-            Self::Conflict => ("conflict", 412, 6, "The precondition does not hold"),
+            Self::Conflict => ("conflict", 412, 6, "Precondition failed"),
             Self::Compacted => ("compacted", 410, 6, "No longer stored"),
             Self::Fenced => ("fenced", 409, 6, "Replaced by a later holder"),
-            Self::Ended => ("ended", 409, 6, "The task has ended already"),
-            Self::Held => ("held", 409, 6, "The right is not free"),
-            Self::Lost => ("lost", 409, 75, "The right was lost"),
-            Self::Settled => ("settled", 409, 6, "The outcome is recorded already"),
+            Self::Ended => ("ended", 409, 6, "The task has already finished"),
+            Self::Held => ("held", 409, 6, "The lock or other primitive is not free"),
+            Self::Lost => ("lost", 409, 75, "The lock or other primitive was lost"),
+            Self::Settled => ("settled", 409, 6, "The outcome is already recorded"),
             Self::NoQuorum => ("no-quorum", 503, 4, "No quorum"),
             Self::Busy => ("busy", 503, 4, "Too many calls or tasks in progress"),
             Self::Quota => ("quota", 507, 6, "The cluster is full"),
-            Self::Deadline => ("deadline", 504, 4, "No answer in time"),
+            Self::Deadline => ("deadline", 504, 4, "No response in time"),
             Self::SessionExpired => ("session-expired", 503, 4, "The session has expired"),
-            Self::Unreachable => ("unreachable", 502, 3, "No node was reached"),
+            Self::Unreachable => ("unreachable", 502, 3, "No node could be reached"),
             Self::TaskFailed => ("task-failed", 200, 1, "The task did not succeed"),
             Self::Timeout => ("timeout", 504, 124, "The time limit has expired"),
             Self::Interrupted => ("interrupted", 503, 130, "Interrupted"),
             Self::PortInUse => ("port-in-use", 500, 1, "The address is in use"),
-            Self::DataFolder => ("data-folder", 500, 1, "The data folder cannot be used"),
-            Self::WrongCluster => ("wrong-cluster", 500, 1, "Another cluster"),
+            Self::DataFolder => ("data-folder", 500, 1, "The data directory cannot be used"),
+            Self::WrongCluster => ("wrong-cluster", 500, 1, "Wrong cluster"),
             Self::Config => ("config", 500, 2, "Invalid configuration"),
             Self::Fatal => ("fatal", 500, 1, "The node stopped because of an error"),
             Self::Internal => ("internal", 500, 1, "Internal error"),
@@ -450,7 +450,7 @@ pub const CODES: [Code; 33] = [
 /// Maximum number of causes. A longer list would explain nothing.
 const CAUSES_MAX: usize = 16;
 
-/// An election takes less time than this, and so does a full queue of calls.
+/// The suggested retry delay. It is enough for an election, and for a full queue of calls to drain.
 #[doc(hidden)]
 pub const RETRY_AFTER: Duration = Duration::from_secs(1);
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 /// The name and version of all documents.
 pub const SCHEMA: &str = "tenure/v1";
 
-/// The field `schema` of an answer. It always has the value [`SCHEMA`].
+/// The field `schema` of a response. It always has the value [`SCHEMA`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Schema;
 
@@ -41,8 +41,8 @@ impl schemars::JsonSchema for Schema {
     }
 }
 
-/// An answer together with the JSON that a node sent. A node of a later release may send fields that `T` does not have,
-/// and `-o json` prints them, too.
+/// A parsed response together with the JSON that the node sent. A node of a later release may send fields that `T` does
+/// not have, and `-o json` prints those fields too.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Document<T> {
     /// The JSON as it was sent.
@@ -51,7 +51,7 @@ pub struct Document<T> {
 }
 
 impl<T> Document<T> {
-    /// Returns the answer without the JSON.
+    /// Returns the response without the JSON.
     #[must_use]
     pub fn into_answer(self) -> T {
         self.answer
@@ -86,7 +86,7 @@ impl<T> Serialize for Document<T> {
     }
 }
 
-/// Converts a value by way of its text. Reading it directly would compile a second decoder for each type.
+/// Converts a value by way of its JSON text. Converting it directly would compile a second decoder for each type.
 pub fn from_json<T: DeserializeOwned>(json: &Value) -> serde_json::Result<T> {
     serde_json::from_slice(json.to_string().as_bytes())
 }

@@ -5,11 +5,11 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 words! {
-    /// The encoding of bytes in the field before this one.
+    /// The encoding of a field that contains bytes. For example, `value_encoding` gives the encoding of `value`.
     Encoding {
-        /// The field is the text itself.
+        /// The field contains UTF-8 text.
         Utf8 = "utf-8",
-        /// The field is base64 with padding.
+        /// The field contains base64 with padding.
         Base64 = "base64",
     }
 }

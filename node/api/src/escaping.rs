@@ -1,11 +1,11 @@
 //! Escapes for the characters that control a terminal.
 //!
-//! Clients choose names and messages, and an operator reads them. Without escapes, such a text could clear the screen,
-//! add a row to a table, or turn the direction of a line.
+//! Clients choose names and messages, and an operator reads them. Without escapes, such a string could clear the
+//! screen, add a row to a table, or turn the direction of a line.
 
 use std::borrow::Cow;
 
-/// Returns a text as one line in which each control character is an escape, such as `\n` or `\u{1b}`.
+/// Returns a string as one line in which each control character is an escape, such as `\n` or `\u{1b}`.
 pub fn line(text: &str) -> Cow<'_, str> {
     replace(text, is_control, |char| char.escape_default().to_string())
 }
@@ -16,7 +16,7 @@ pub fn json(text: &str) -> Cow<'_, str> {
     replace(text, |char| char > ' ' && is_control(char), |char| format!("\\u{:04x}", u32::from(char)))
 }
 
-/// Returns true for C0, DEL and C1, for the separators of lines and paragraphs, and for the marks of bidirectional text.
+/// Returns true for C0, DEL and C1, for line and paragraph separators, and for the marks of bidirectional text.
 pub fn is_control(char: char) -> bool {
     char.is_control()
         || matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -1,4 +1,4 @@
-//! The HTTP interface of Tenure: its requests, answers and errors, and a client for it.
+//! The HTTP interface of Tenure: its requests, responses and errors, and a client for it.
 //!
 //! This crate is a part of `tenure`, which re-exports the names that are meant for applications. All other names may
 //! change in any release.

@@ -2,9 +2,9 @@
 
 use crate::diagnostic::Diagnostic;
 
-/// An answer that has rows.
+/// A response that has rows.
 pub trait Rows {
-    /// The same answer, in which each row is a [`Document`](crate::types::Document).
+    /// The same response, in which each row is a [`Document`](crate::types::Document).
     type Documented;
 }
 
@@ -13,7 +13,7 @@ pub trait Page {
     /// Returns the number of rows.
     fn count(&self) -> usize;
 
-    /// Returns the position at which the next page begins, if there may be one. `limit` is that of the request.
+    /// Returns the position at which the next page begins, if there may be one. `limit` is the limit in the request.
     fn next(&self, limit: usize) -> Option<&str>;
 }
 
@@ -30,7 +30,7 @@ pub trait Paged {
     fn move_to(&mut self, next: &str) -> Result<(), Diagnostic>;
 }
 
-/// Implements [`Rows`] for an answer whose type parameter is its row. With `next`, also implements [`Page`].
+/// Implements [`Rows`] for a response whose type parameter is its row. With `next`, also implements [`Page`].
 macro_rules! rows {
     ($answer:ident<$row:ty>) => {
         impl $crate::pages::Rows for $answer<$row> {
@@ -53,7 +53,7 @@ macro_rules! rows {
     };
 }
 
-/// Implements [`Paged`] for a query that has a `limit`, and a text in `after`.
+/// Implements [`Paged`] for a query that has a `limit`, and a string in `after`.
 macro_rules! paged {
     ($query:ident) => {
         impl $crate::pages::Paged for $query {
@@ -72,9 +72,9 @@ macro_rules! paged {
 query! {
     /// The query of a list in the order of names.
     PageQuery {
-        /// The page begins after this item.
+        /// Returns the items after this one.
         after: Option<String>,
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
     }
 }

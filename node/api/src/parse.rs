@@ -47,8 +47,8 @@ pub fn duration_text(duration: Duration) -> String {
     parts.chain((rest_ms > 0).then(|| format!("{}s", rest_ms as f64 / 1000.0))).collect()
 }
 
-/// Parses a date: `2026-12-24 02:00`, `2026-12-24T02:00+01:00`, or a time of day. `02:00` means the next time that a clock
-/// shows it. Without an offset, the date is in the time zone of this machine.
+/// Parses a date: `2026-12-24 02:00`, `2026-12-24T02:00+01:00`, or a time of day. `02:00` means the next moment that a
+/// clock shows it. Without an offset, the date is in the time zone of this machine.
 ///
 /// # Errors
 ///
@@ -142,8 +142,8 @@ pub fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| format!("`{text}` is not a size; use for example 512MiB or 4GiB"))
 }
 
-/// Parses an amount of memory: `8GiB`, `8G`, `8GB`, `1.5Gi`, `512m` or `0`. All units are binary, as in Docker and Slurm.
-/// The unit is required, because Docker takes a bare number for bytes, and Slurm for MiB.
+/// Parses an amount of memory: `8GiB`, `8G`, `8GB`, `1.5Gi`, `512m` or `0`. All units are powers of 1024, as in Docker
+/// and Slurm. The unit is required, because Docker takes a bare number for bytes, and Slurm for MiB.
 ///
 /// # Errors
 ///
@@ -212,7 +212,7 @@ pub fn resource(text: &str) -> Result<(String, u64), String> {
     }
 }
 
-/// Refuses names like `gpu` and `CPUS`. They would count as resources of the user's own, for which a task waits in vain.
+/// Refuses names like `gpu` and `CPUS`. They would count as custom resources, for which a task would wait forever.
 ///
 /// # Errors
 ///
@@ -240,7 +240,7 @@ pub fn amounts_by_name(named: &[(String, u64)]) -> Result<BTreeMap<String, u64>,
     Ok(amounts)
 }
 
-/// Parses the name of a right or a counter.
+/// Parses the name of a coordination primitive or a counter.
 ///
 /// # Errors
 ///
@@ -335,8 +335,8 @@ pub fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(is_between).filter(|entry| !entry.is_empty())
 }
 
-/// Splits these texts into addresses, because each may be a list. An empty text is kept, so that it is reported as an
-/// error later.
+/// Splits these strings into addresses, because each may be a list. An empty string is kept, so that it is reported as
+/// an error later.
 pub fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
     let entries = |text: String| -> Vec<String> {
         let entries: Vec<String> = list(&text).map(str::to_owned).collect();
@@ -345,8 +345,8 @@ pub fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
     texts.into_iter().flat_map(entries).collect()
 }
 
-/// Maximum length of the name of a cluster or node, in bytes. A name must fit into a table and into the data that gossip
-/// carries.
+/// The maximum length of the name of a cluster or node, in bytes. A name must fit into a table and into the data that
+/// gossip carries.
 pub const NAME_MAX: usize = 64;
 
 /// The longest duration that is accepted.

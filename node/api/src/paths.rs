@@ -1,16 +1,17 @@
-//! Paths as people write them where no shell reads them: in a file, in a variable, or after `--flag=`.
+//! Paths as people write them where no shell reads them: in a file, in an environment variable, or after `--flag=`.
 //!
 //! # Invariants
 //!
-//! * No path creates a folder with the name `~` or `$HOME` by mistake.
-//! * If such a folder holds the named file, no other file takes its place. The folder may have the data of a node.
+//! * No path creates a directory with the name `~` or `$HOME` by mistake.
+//! * If such a directory holds the named file, no other file takes its place. The directory may have the data of a
+//!   node.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::User;
 
-/// Returns the path that a user means, with the home folder in place of `~` or `~user` at its beginning.
+/// Returns the path that a user means, with the home directory in place of `~` or `~user` at its beginning.
 ///
 /// # Errors
 ///
@@ -42,18 +43,18 @@ pub fn meant_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
         )),
         (None, true) => Ok(literal),
         (None, false) => {
-            Err(format!("the home folder `~{user}` is not known; write the whole path, or begin with `./`"))
+            Err(format!("the home directory `~{user}` is not known; write the whole path, or begin with `./`"))
         }
     }
 }
 
-/// Returns the home folder of a user, or of the user of this process if the name is empty.
+/// Returns the home directory of a user, or of the user of this process if the name is empty.
 fn home(user: &str) -> Option<PathBuf> {
     let home = if user.is_empty() { std::env::home_dir()? } else { User::from_name(user).ok()??.dir };
     home.is_absolute().then_some(home)
 }
 
-/// Refuses a variable or a quote in a path, unless a file has this name.
+/// Refuses an environment variable or a quote in a path, unless a file has this name.
 fn check_shell_syntax(folder: &Path, written: &Path) -> Result<(), String> {
     let mut path = folder.to_owned();
     for (place, part) in written.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! A [`Diagnostic`] as an HTTP answer: a problem document (RFC 9457).
+//! A [`Diagnostic`] as an HTTP response: a problem document (RFC 9457).
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -24,7 +24,7 @@ impl IntoResponse for Diagnostic {
     }
 }
 
-/// Returns the whole answer as text, for a connection whose requests are not read.
+/// Returns the whole response as text, for a connection whose requests are not read.
 pub fn unread(problem: &Diagnostic) -> String {
     let (status, body) = (status(problem), problem.to_problem().to_string());
     let retry =
@@ -42,5 +42,5 @@ pub(crate) fn status(problem: &Diagnostic) -> StatusCode {
 /// The content type of errors (RFC 9457).
 pub(crate) const PROBLEM: &str = "application/problem+json";
 
-/// The answer to plain HTTP.
+/// The response to plain HTTP.
 pub const ONLY_HTTPS: &str = "this address speaks only HTTPS";

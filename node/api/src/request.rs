@@ -10,11 +10,11 @@ use serde::Serialize;
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// An answer that is not JSON of one known type.
+/// A response that is not JSON of one known type.
 #[derive(Clone, Copy, Debug)]
 pub enum Raw {}
 
-/// A request whose answer is an `A`. [`Endpoint::request`](crate::endpoint::Endpoint::request) creates one.
+/// A request whose response is an `A`. [`Endpoint::request`](crate::endpoint::Endpoint::request) creates one.
 #[derive(Clone, Debug)]
 pub struct Request<A = Raw> {
     pub(crate) method: Method,
@@ -22,7 +22,7 @@ pub struct Request<A = Raw> {
     headers: Vec<(&'static str, String)>,
     pub(crate) body: Bytes,
     pub(crate) is_repeatable: bool,
-    /// Time that a good answer may take because the node waits for something.
+    /// Time that a good response may take because the node waits for something.
     pub(crate) wait: Duration,
     answer: PhantomData<fn() -> A>,
 }
@@ -34,7 +34,7 @@ impl Request {
         Self { is_repeatable: true, ..Self::new(Method::GET, path) }
     }
 
-    /// Writes to a path. The request is sent again only if it was certainly not carried out, or if it is
+    /// Writes to a path. The request is sent again only if it was certainly not executed, or if it is
     /// [`Request::repeatable`].
     #[must_use]
     pub fn new(method: Method, path: impl Into<String>) -> Self {
@@ -63,7 +63,7 @@ impl<A> Request<A> {
         &self.path
     }
 
-    /// Adds a parameter to the query. An empty value is left out, as that of a flag.
+    /// Adds a parameter to the query. An empty value is left out, as for a flag.
     pub(crate) fn parameter(mut self, name: &str, value: &str) -> Self {
         self.path.push(if self.path.contains('?') { '&' } else { '?' });
         self.path.push_str(name);
@@ -101,14 +101,14 @@ impl<A> Request<A> {
         self
     }
 
-    /// Marks the request as safe to repeat, because it carries a once key or has the same effect each time.
+    /// Marks the request as safe to repeat, because it carries an idempotency key or has the same effect each time.
     #[must_use]
     pub fn repeatable(mut self) -> Self {
         self.is_repeatable = true;
         self
     }
 
-    /// Sets the time that a good answer may take because the request asks the node to wait for something.
+    /// Sets the time that a good response may take because the request asks the node to wait for something.
     #[must_use]
     pub fn waits(mut self, wait: Duration) -> Self {
         self.wait = wait;

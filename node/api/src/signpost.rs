@@ -63,8 +63,8 @@ impl Signpost {
     }
 }
 
-/// Returns the directions of the node that listens at `dialled`, and the id of its user. If no process listens there and
-/// `is_any_address`, the node may have this port at another address of the machine.
+/// Returns the directions of the node that listens at `dialled`, and the id of its user. If no process is listening
+/// there and `is_any_address`, the node may have this port at another address of the machine.
 pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(Directions, u32)> {
     if platform::is_portable() {
         return None;

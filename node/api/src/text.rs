@@ -21,7 +21,7 @@ pub fn quoted(word: &str) -> String {
     }
 }
 
-/// Returns at most this many bytes of a text, followed by `...` if there are more.
+/// Returns at most this many bytes of a string, followed by `...` if there are more.
 pub fn truncated(text: &str, bytes: usize) -> String {
     if text.len() > bytes { format!("{}...", &text[..text.floor_char_boundary(bytes)]) } else { text.to_owned() }
 }

@@ -1,11 +1,11 @@
-//! The requests and answers of the HTTP interface. The node, the command line and the tests use the same types.
-//! They and their comments are also the source of `/openapi.json`.
+//! The requests and responses of the HTTP interface. The node, the command line and the tests use the same types. They
+//! and their comments are also the source of `/openapi.json`.
 //!
 //! # Invariants
 //!
 //! * A node reads requests strictly: an unknown field is an error, because it is nearly always a misspelled one.
-//! * A client reads answers tolerantly: unknown fields are ignored, missing fields get their default, and unknown words
-//!   are kept. So it understands nodes of other releases.
+//! * A client reads responses tolerantly: unknown fields are ignored, missing fields get their default, and unknown
+//!   words are kept. So it understands nodes of other releases.
 //! * The names of times contain the unit. Node ids have 16 hexadecimal digits. Ids of tasks, sessions and claims look
 //!   like `t42`, `s42` and `c42`.
 

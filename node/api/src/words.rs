@@ -1,21 +1,22 @@
-//! Fields that have one word of a fixed set as their value.
+//! Enum fields, whose value is one of a fixed set of strings.
 
-/// Defines an enum whose variants are words in JSON. A word of another release is kept in the variant `Other`.
+/// Defines an enum whose variants are strings in JSON. An unknown string from another release is kept in the variant
+/// `Other`.
 macro_rules! words {
     ($(#[doc = $about:literal])* $name:ident { $($(#[doc = $meaning:literal])* $variant:ident = $word:literal,)+ }) => {
         $(#[doc = $about])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
             $($(#[doc = $meaning])* $variant,)+
-            /// A word that this release does not know.
+            /// A value that this release does not know.
             Other(String),
         }
 
         impl $name {
-            /// All words of this release.
+            /// All values that this release knows.
             pub const WORDS: &'static [&'static str] = &[$($word),+];
 
-            /// Returns the word.
+            /// Returns the value as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 match self {

@@ -2,7 +2,7 @@
 //!
 //! The files of the machine come first, because they get new rules without a new release. A zone that they lack comes
 //! from the table in the binary. For example, Debian 13 installs `US/Eastern` only with `tzdata-legacy`. A schedule
-//! must go on when such a machine becomes the master.
+//! must continue when such a machine becomes the master.
 
 use std::path::Path;
 

@@ -8,7 +8,7 @@ use crate::types::Schema;
 endpoints! {
     group "administration";
 
-    /// Create a token with which one worker joins.
+    /// Create a join token, with which a single worker can join the cluster.
     CREATE: Endpoint<(), Body<WantedJoinToken>, JoinToken> = POST "/v1/join-tokens", "createJoinToken";
 }
 
@@ -19,23 +19,23 @@ endpoints! {
 pub struct WantedJoinToken {
     /// The role of the node that joins. Only `worker` is possible.
     pub role: String,
-    /// The time for which the token is valid in milliseconds, from a second to twelve hours.
+    /// The lifetime of the token in milliseconds, from one second to twelve hours.
     pub ttl_ms: u64,
 }
 
-/// The answer of `POST /v1/join-tokens`.
+/// The response to `POST /v1/join-tokens`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JoinToken {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The line that the worker needs. It admits one worker.
+    /// The join token to give to the worker. It admits a single worker.
     pub token: String,
     /// The name of the cluster.
     pub cluster: String,
     /// The role of the node that joins.
     pub role: String,
-    /// The time for which the token is valid, in milliseconds.
+    /// The lifetime of the token, in milliseconds.
     pub ttl_ms: u64,
 }

@@ -1,4 +1,4 @@
-//! Requests and answers of the routes for tokens.
+//! Requests and responses of the routes for tokens.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use crate::types::{Schema, millis};
 endpoints! {
     group "cluster";
 
-    /// Read the role and the prefix of the client.
+    /// Read the role and the prefix of the calling client.
     OWN_ACCESS: Endpoint<(), (), OwnAccess> = GET "/v1/access", "getAccess";
 
     group "administration";
@@ -22,7 +22,7 @@ endpoints! {
 
     /// Create a token.
     CREATE: Endpoint<(), Body<NewToken>, CreatedToken> = POST "/v1/tokens", "createToken" {
-        .status(201, "The token. It cannot be read again.")
+        .status(201, "The new token. It cannot be retrieved again later.")
     };
 
     /// Revoke a token.
@@ -31,19 +31,20 @@ endpoints! {
 
 rows!(Tokens<Token>);
 
-/// Creates a token: `POST /v1/tokens`.
+/// The body of `POST /v1/tokens`, which creates a token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// Name of the token, with which it is listed and revoked.
+    /// The name under which the token is listed and revoked.
     pub name: String,
-    /// Role of the clients with this token: `observer`, `submitter`, `operator` or `admin`.
+    /// The role of the clients that use this token: `observer`, `submitter`, `operator` or `admin`.
     pub role: String,
-    /// Beginning of all names that these clients may use, for example of keys and kinds of task.
+    /// The prefix to which these clients are restricted. All names that they use, such as keys and task types, must
+    /// begin with it.
     #[serde(default)]
     pub prefix: String,
-    /// Time after which the token expires, in milliseconds. Without it, the token does not expire.
+    /// The lifetime of the token, in milliseconds. By default, the token does not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
@@ -53,52 +54,52 @@ pub struct NewToken {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CreatedToken {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Name of the token.
+    /// The name of the token.
     pub name: String,
-    /// The token itself. The cluster does not store it, so no other answer contains it.
+    /// The token itself. The cluster does not store it, so no other response contains it.
     pub token: String,
 }
 
-/// A token, without the secret text.
+/// The description of a token. It does not contain the secret value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Token {
-    /// Name of the token.
+    /// The name of the token.
     pub name: String,
-    /// Role of the clients with this token.
+    /// The role of the clients that use this token.
     pub role: String,
-    /// Beginning of all names that these clients may use. If it is empty, they may use all names.
+    /// The prefix with which all names that these clients use must begin. If it is empty, they may use any name.
     pub prefix: String,
-    /// Time until the token expires, in milliseconds, or null if it does not expire.
+    /// The time until the token expires, in milliseconds, or null if it does not expire.
     pub left_ms: Option<u64>,
 }
 
-/// All tokens, in the order of their names.
+/// All tokens, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Tokens<T = Token> {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The tokens.
     pub tokens: Vec<T>,
 }
 
-/// The permissions of the client that asks: `GET /v1/access`.
+/// The response to `GET /v1/access`: the permissions of the calling client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OwnAccess {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Name of the token of the client, or null if it needs none or has the secret of the cluster.
+    /// The name of the client's token, or null if the client needs no token or uses the cluster's secret.
     pub token: Option<String>,
-    /// Role of the client.
+    /// The role of the client.
     pub role: String,
-    /// Beginning of all names that the client may use. If it is empty, it may use all names.
+    /// The prefix with which all names that the client uses must begin. If it is empty, the client may use any name.
     pub prefix: String,
 }
 
@@ -107,9 +108,9 @@ pub struct OwnAccess {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RevokedToken {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Name of the token.
+    /// The name of the token.
     pub name: String,
 }
 

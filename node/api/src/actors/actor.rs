@@ -1,4 +1,4 @@
-//! The kinds of durable actor, and the stored data of each actor: `/v1/actors`.
+//! The durable actor types, and the stored data of each actor: `/v1/actors`.
 
 use protocol::state::{ActorCounts, ActorKindView, ActorLine};
 use serde::{Deserialize, Serialize};
@@ -10,13 +10,13 @@ use crate::types::{JsonText, Schema};
 endpoints! {
     group "actors";
 
-    /// List the kinds of durable actor that have hosts or stored data.
+    /// List the durable actor types that have hosts or stored data.
     LIST_KINDS: Endpoint<(), PageQuery, ActorKinds> = GET "/v1/actors", "listActorKinds";
 
-    /// List the actors of a kind that have a state, messages or timers.
+    /// List the actors of one type that have stored state, messages or timers.
     LIST: Endpoint<Name, PageQuery, Actors> = GET "/v1/actors/{kind}", "listActors";
 
-    /// Read an actor, also if nothing is stored for it.
+    /// Read an actor. This succeeds even if nothing is stored for it.
     GET: Endpoint<(Name, Name), (), Actor> = GET "/v1/actors/{kind}/{key}", "getActor";
 
     /// Remove the state, the timers and the waiting messages of an actor.
@@ -26,27 +26,27 @@ endpoints! {
 rows!(ActorKinds<ActorKind> in kinds, next |page, _| page.next.as_deref());
 rows!(Actors<ActorRow> in actors, next |page, _| page.next.as_deref());
 
-/// One page of the kinds of durable actor, in the order of their names.
+/// One page of the durable actor types, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct ActorKinds<T = ActorKind> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The kinds.
+    /// The actor types.
     pub kinds: Vec<T>,
-    /// The value of `after` for the next page, if there may be one.
+    /// The value of `after` for the next page, if there may be more items.
     pub next: Option<String>,
 }
 
-/// A kind of durable actor.
+/// A type of durable actor. The API calls it a kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ActorKind {
-    /// The name of the kind.
+    /// The name of the actor type.
     pub kind: String,
-    /// The number of nodes that offer to host it.
+    /// The number of nodes that offer to host actors of this type.
     pub hosts: u32,
     /// The number of actors with a stored state.
     pub actors: u64,
@@ -58,18 +58,18 @@ pub struct ActorKind {
     pub dead_letters: u64,
 }
 
-/// One page of the actors of a kind, in the order of their keys.
+/// One page of the actors of one type, sorted by key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Actors<T = ActorRow> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the kind.
+    /// The name of the actor type.
     pub kind: String,
     /// The actors.
     pub actors: Vec<T>,
-    /// The value of `after` for the next page, if there may be one.
+    /// The value of `after` for the next page, if there may be more items.
     pub next: Option<String>,
 }
 
@@ -80,9 +80,9 @@ pub struct Actors<T = ActorRow> {
 pub struct ActorRow {
     /// The key of the actor.
     pub key: String,
-    /// The size of the stored state. Zero if there is none.
+    /// The size of the stored state, or zero if the actor has no state.
     pub state_bytes: u32,
-    /// The revision of the last change of the state. Zero if there is none.
+    /// The revision at which the state last changed, or zero if the actor has no state.
     pub revision: u64,
     /// The number of messages in the mailbox.
     pub waiting: u32,
@@ -93,29 +93,29 @@ pub struct ActorRow {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Actor {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the kind.
+    /// The name of the actor type.
     pub kind: String,
     /// The key of the actor.
     pub key: String,
-    /// The stored state, as any JSON value. The field is missing if there is none.
+    /// The stored state, as any JSON value. Absent if the actor has no state.
     #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
     pub state: Option<JsonText>,
     /// The version of the code that wrote the state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// The revision of the last change of the state. Zero if there is none.
+    /// The revision at which the state last changed, or zero if the actor has no state.
     pub revision: u64,
     /// The number of messages in the mailbox.
     pub waiting: u32,
-    /// The timers, in the order of their names.
+    /// The timers, sorted by name.
     pub timers: Vec<ActorTimer>,
-    /// The shard of the key.
+    /// The shard to which the key belongs.
     pub shard: u32,
     /// The name of the node that hosts the actor, if there is one.
     pub node: Option<String>,
-    /// The fence of that node.
+    /// The fencing token of that node.
     pub fence: Option<u64>,
 }
 
@@ -126,7 +126,7 @@ pub struct Actor {
 pub struct ActorTimer {
     /// The name of the timer.
     pub name: String,
-    /// The time until it fires. Zero if its message is in the mailbox.
+    /// The time until the timer fires. Zero if its message is already in the mailbox.
     pub left_ms: u64,
 }
 
@@ -135,9 +135,9 @@ pub struct ActorTimer {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RemovedActor {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the kind.
+    /// The name of the actor type.
     pub kind: String,
     /// The key of the actor.
     pub key: String,

@@ -10,10 +10,10 @@ use crate::types::{ActorFailure, JsonText, Schema};
 endpoints! {
     group "actors";
 
-    /// List the dead letters of a kind, oldest first.
+    /// List the dead letters of an actor type, oldest first.
     LIST: Endpoint<Name, PageQuery, DeadLetters> = GET "/v1/dead-letters/{kind}", "listDeadLetters";
 
-    /// Append dead letters to their mailboxes again, with their ids and once keys.
+    /// Retry dead letters by appending them to their mailboxes again, with their original ids and idempotency keys.
     RETRY: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
         POST "/v1/dead-letters/{kind}/retry", "retryDeadLetters";
 
@@ -24,29 +24,29 @@ endpoints! {
 
 rows!(DeadLetters<DeadLetter> in dead_letters, next |page, _| page.next.as_deref());
 
-/// One page of the dead letters of a kind, oldest first.
+/// One page of the dead letters of an actor type, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct DeadLetters<T = DeadLetter> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the kind.
+    /// The name of the actor type.
     pub kind: String,
     /// The dead letters.
     pub dead_letters: Vec<T>,
-    /// The value of `after` for the next page, if there may be one.
+    /// The value of `after` for the next page, if there may be more items.
     pub next: Option<String>,
 }
 
-/// A message that was set aside, because it failed several times and had no caller to tell.
+/// A dead letter: a message that was set aside because it failed several times and no caller was waiting for the error.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DeadLetter {
     /// The id of the message, such as `m42`.
     pub id: String,
-    /// The key of its actor.
+    /// The key of the actor to which the message was sent.
     pub key: String,
     /// The message, as any JSON value.
     pub message: JsonText,
@@ -59,7 +59,7 @@ pub struct DeadLetter {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WantedDeadLetters {
-    /// At most 4,096 ids, such as `m42`. An id that is no dead letter of the kind is ignored.
+    /// The ids of up to 4,096 messages, such as `m42`. An id that is not a dead letter of this actor type is ignored.
     pub ids: Vec<String>,
 }
 
@@ -68,9 +68,10 @@ pub struct WantedDeadLetters {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ChangedDeadLetters {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The number of dead letters that this request has retried or removed. One whose mailbox is full is not retried.
+    /// The number of dead letters that this request has retried or removed. A dead letter is not retried if its actor's
+    /// mailbox is full.
     pub count: u64,
 }
 

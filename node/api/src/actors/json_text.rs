@@ -1,4 +1,4 @@
-//! The JSON of an application inside a request or an answer.
+//! The JSON of an application inside a request or a response.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,15 +6,16 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-/// Any JSON value, as the exact text that was sent. So its numbers keep all their digits. The default is `null`.
+/// Any JSON value, kept exactly as it was sent, so that its numbers keep all their digits. The default is `null`.
 ///
-/// A [`Document`](crate::types::Document) around it rounds numbers that do not fit into 64 bits.
+/// If it is wrapped in a [`Document`](crate::types::Document), numbers that do not fit into 64 bits are rounded.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct JsonText(Box<RawValue>);
 
 impl JsonText {
-    /// Returns a stored value. The cluster accepts any bytes from a Rust client; those that are not JSON become a string.
+    /// Returns a stored value. The cluster accepts any bytes from a Rust client; bytes that are not JSON become a
+    /// string.
     #[must_use]
     pub fn stored(bytes: &[u8]) -> Self {
         let quoted = |_| Self(to_raw_value(&String::from_utf8_lossy(bytes)).expect("a string is JSON"));

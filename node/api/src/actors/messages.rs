@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::endpoint::{Body, Name};
 use crate::types::{JsonText, Schema};
 
-/// The header with which a call lets a failed turn free its once key.
+/// The header with which a call lets a failed turn free its idempotency key.
 pub const FREE_KEY: &str = "tenure-free-key";
 
 endpoints! {
@@ -16,30 +16,32 @@ endpoints! {
 
     /// Send a message to a durable actor, and wait for its reply.
     CALL: Endpoint<(Name, Name), Body<NewMessage>, ActorReply> = POST "/v1/actors/{kind}/{key}/call", "callActor" {
-        .header("Idempotency-Key", "The once key of the message.")
-        .header("Tenure-Free-Key", "With `1`, a failure that may pass frees the once key. A rejection keeps it.")
-        .status(200, "The turn has ended. `outcome` says if the actor has replied or failed.")
+        .header("Idempotency-Key", "The idempotency key of the message.")
+        .header("Tenure-Free-Key", "With `1`, a transient failure frees the idempotency key. A rejection does not.")
+        .status(200, "The turn has ended. `outcome` shows whether the actor replied or failed.")
     };
 
-    /// Send a message to a durable actor, without a reply.
+    /// Send a message to a durable actor, without waiting for a reply.
     SEND: Endpoint<(Name, Name), Body<NewMessage>, SentMessage> = POST "/v1/actors/{kind}/{key}/send", "sendToActor" {
-        .header("Idempotency-Key", "The once key of the message.")
+        .header("Idempotency-Key", "The idempotency key of the message.")
         .status(202, "The message is stored in the mailbox.")
     };
 }
 
-/// A message for a durable actor. `X-Timeout-Ms` limits the time until the reply.
+/// A message for a durable actor. The header `X-Timeout-Ms` limits the time to wait for the reply.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewMessage {
-    /// The message as any JSON value, at most 128 KiB. The actor gets the exact text that was sent.
+    /// The message as any JSON value, at most 128 KiB. The actor receives the JSON exactly as it was sent.
     pub message: JsonText,
-    /// A second message to this actor with the same key is not handled, and gets the answer of the first one. The header
-    /// `Idempotency-Key` does the same. A message for another method is refused.
+    /// The idempotency key. A second message to this actor with the same key is not handled again, and receives the
+    /// response to the first message. If the second message is for a different method, it is rejected. You can also
+    /// send the key in the header `Idempotency-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once: Option<String>,
-    /// The time for which the once key is stored after the turn. The default is an hour, and the limit 30 days.
+    /// The time for which the idempotency key is retained after the turn. The default is one hour, and the maximum is
+    /// 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
 }
@@ -49,24 +51,24 @@ pub struct NewMessage {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ActorReply {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The way in which the turn ended.
     pub outcome: TurnOutcome,
-    /// If replied: the reply, as any JSON value.
+    /// If `outcome` is `replied`: the reply, as any JSON value.
     #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
     pub reply: Option<JsonText>,
-    /// If failed: the failure.
+    /// If `outcome` is `failed`: the details of the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<ActorFailure>,
 }
 
 words! {
-    /// The way in which the turn of an actor ended.
+    /// The outcome of a turn, which is an actor's handling of one message.
     TurnOutcome {
         /// The actor has handled the message, and its changes are durable.
         Replied = "replied",
-        /// The message has changed nothing, and is not tried again.
+        /// The message has changed nothing, and will not be retried.
         Failed = "failed",
     }
 }
@@ -76,11 +78,11 @@ words! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ActorFailure {
-    /// The reason, for programs.
+    /// A machine-readable reason.
     pub reason: ActorFailureReason,
-    /// The text, for people. For `failed` and `rejected`, it is the handler's own.
+    /// A human-readable message. For `failed` and `rejected`, it comes from the handler.
     pub detail: String,
-    /// If rejected: the handler's reason, as any JSON value.
+    /// If `reason` is `rejected`: the handler's reason, as any JSON value.
     #[serde(deserialize_with = "JsonText::present", skip_serializing_if = "Option::is_none")]
     pub rejection: Option<JsonText>,
 }
@@ -90,15 +92,15 @@ words! {
     ActorFailureReason {
         /// The handler returned an error, panicked or took too long.
         Failed = "failed",
-        /// The code of the host cannot decode the message.
+        /// The code on the actor's host cannot decode the message.
         UnreadableMessage = "unreadable-message",
-        /// The code of the host cannot decode the stored state, or the state has a newer version.
+        /// The code on the actor's host cannot decode the stored state, or the state has a newer version.
         UnreadableState = "unreadable-state",
         /// The cluster did not record the turn, because it exceeds a limit.
         Refused = "refused",
-        /// Several hosts in a row ended while they handled the message.
+        /// Several hosts in a row terminated while they were handling the message.
         KillsHosts = "kills-hosts",
-        /// An operator removed the actor while the message waited.
+        /// An operator removed the actor while the message was waiting.
         Removed = "removed",
         /// The handler has rejected the message.
         Rejected = "rejected",
@@ -110,7 +112,7 @@ words! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct SentMessage {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the message, such as `m42`.
     pub id: String,

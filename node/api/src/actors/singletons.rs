@@ -1,4 +1,4 @@
-//! Singletons: `/v1/singletons`. Their messages are Rust types, so HTTP only shows them.
+//! Singletons: `/v1/singletons`. Their messages are Rust types, so the HTTP API can only list singletons.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,20 +14,20 @@ endpoints! {
 
 rows!(Singletons<Singleton> in singletons, next |page, _| page.next.as_deref());
 
-/// One page of the singletons, in the order of their names.
+/// One page of the singletons, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Singletons<T = Singleton> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The singletons.
     pub singletons: Vec<T>,
-    /// The value of `after` for the next page, if there may be one.
+    /// The value of `after` for the next page, if there may be more items.
     pub next: Option<String>,
 }
 
-/// An actor that runs once in the cluster.
+/// A singleton: an actor that runs on one node of the cluster at a time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -36,7 +36,7 @@ pub struct Singleton {
     pub name: String,
     /// The name of the node that runs it, if there is one.
     pub node: Option<String>,
-    /// The fence of that node.
+    /// The fencing token of that node.
     pub fence: Option<u64>,
     /// The number of nodes that offer to run it.
     pub hosts: u32,

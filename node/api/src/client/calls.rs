@@ -31,7 +31,7 @@ impl Cluster {
         self.fetch(endpoint.request(path, input))
     }
 
-    /// Sends a request of [`Endpoint::request`], and returns its answer.
+    /// Sends a request of [`Endpoint::request`], and returns its response.
     ///
     /// # Errors
     ///
@@ -69,8 +69,8 @@ impl Cluster {
     }
 
     /// Delivers a message to the durable actor with this kind and key, through an endpoint of
-    /// [`messages`](crate::actors::messages). A message without a once key gets a random one, so that it takes effect
-    /// once even if several nodes are asked.
+    /// [`messages`](crate::actors::messages). A message without an idempotency key gets a random key, so that it takes
+    /// effect once even if several nodes are asked.
     ///
     /// # Errors
     ///
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// Returns a right with all of its holders. Begins again if the right changed between two pages.
+    /// Returns a primitive with all of its holders. Begins again if the primitive changed between two pages.
     ///
     /// # Errors
     ///
@@ -164,10 +164,10 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
 /// Time that one request for the end of a task waits at a node.
 const TURN: Duration = Duration::from_secs(2);
 
-/// The default time for which a node stores the once key of a message.
+/// The default time for which a node stores the idempotency key of a message.
 const KEEP: Duration = Duration::from_secs(3600);
 
-/// Time for which a frozen node may hold a request that this client has given up, without handling it a second time.
+/// The time for which a frozen node may hold a request that this client has abandoned, and still not handle it twice.
 const LATE_REQUEST: Duration = Duration::from_secs(600);
 
 /// Number of rows that one request asks for. A node returns no more than this.

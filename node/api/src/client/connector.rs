@@ -41,7 +41,7 @@ pub(super) struct Line {
 type BoxError = Box<dyn Error + Send + Sync>;
 
 impl Connector {
-    /// Creates a connector that accepts only the certificates of these authorities.
+    /// Creates a connector that accepts only the certificates of these CAs.
     pub(super) fn new(trust: Option<Trust>, is_far: Arc<AtomicBool>) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
@@ -127,8 +127,8 @@ impl AsyncWrite for Line {
     }
 }
 
-/// Returns the beginning of the URIs for a node. Its address is `host:port`, `https://host:port` or `unix:PATH`. If the
-/// authority is known, `host:port` stands for HTTPS, unless the host is this machine.
+/// Returns the URI prefix for a node, whose address is `host:port`, `https://host:port` or `unix:PATH`. If a CA
+/// certificate is known, `host:port` means HTTPS, unless the host is this machine.
 pub(super) fn origin(node: &str, knows_authority: bool) -> String {
     if let Some(path) = node.strip_prefix(UNIX) {
         // A path may contain characters that the host of a URI cannot contain.
@@ -164,10 +164,10 @@ fn decoded(digits: &str) -> Result<String, BoxError> {
 /// The beginning of an address that is reached with HTTPS.
 pub(super) const HTTPS: &str = "https://";
 
-/// Short, because another node may answer at once.
+/// The connection timeout is short, because another node may be able to respond immediately.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Enough for a crowded line, and for the kernel to repeat a lost packet, which it does after one second.
+/// Long enough for a congested network, and for the kernel to retransmit a lost packet, which it does after one second.
 const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! The credentials of an HTTP client: the authority of the nodes that it trusts, and its token.
+//! The credentials of an HTTP client: the CA certificates that it trusts, and its token.
 //!
 //! # Invariants
 //!
@@ -42,8 +42,8 @@ impl Credentials {
         self
     }
 
-    /// Proves with each request that the client has the secret in this file. So it may do everything. The certificates
-    /// that follow from the secret are accepted. The client reads the file again when it has changed.
+    /// Proves with each request that the client has the secret in this file, which gives it all permissions. The
+    /// certificates that are derived from the secret are accepted. The client reads the file again when it has changed.
     ///
     /// # Errors
     ///
@@ -64,7 +64,7 @@ impl Credentials {
         Ok(self)
     }
 
-    /// Accepts the certificates of these authorities, and no others. The text is in PEM format, and comes from `place`.
+    /// Accepts the certificates of these CAs, and no others. The text is in PEM format, and comes from `place`.
     ///
     /// # Errors
     ///
@@ -74,8 +74,8 @@ impl Credentials {
         Ok(self)
     }
 
-    /// Accepts the certificates of the authorities in this PEM file, and no others. The client reads the file again when
-    /// it has changed, so it goes on when the secret of the cluster is replaced.
+    /// Accepts the certificates of the CAs in this PEM file, and no others. The client reads the file again when it has
+    /// changed, so it keeps working when the secret of the cluster is replaced.
     ///
     /// # Errors
     ///
@@ -134,7 +134,7 @@ impl fmt::Debug for Credentials {
 
 fn unusable(place: &str, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Config, format!("the certificate authority in {place} cannot be used: {why}"))
-        .hint("`tenure secret authority` prints the authority of a cluster")
+        .hint("`tenure secret authority` prints the CA certificate of a cluster")
 }
 
 #[cfg(test)]

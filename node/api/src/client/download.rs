@@ -1,9 +1,9 @@
-//! Long answers, which are read piece by piece.
+//! Long responses, which are read in chunks.
 //!
 //! # Invariants
 //!
-//! * An answer comes from one node. It cannot continue at another one.
-//! * The time limit applies to each wait for the node, not to the whole answer.
+//! * A response comes from one node. It cannot continue at another one.
+//! * The time limit applies to each wait for the node, not to the whole response.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::{Cluster, Request, proxies};
 use crate::cluster::status;
 use crate::diagnostic::{Code, Diagnostic};
 
-/// A long answer of one node.
+/// A long response of one node.
 #[derive(Debug)]
 pub struct Download {
     /// The address of the node.
@@ -26,7 +26,7 @@ pub struct Download {
 }
 
 impl Cluster {
-    /// Asks for a long answer, which the caller reads piece by piece.
+    /// Requests a long response, which the caller reads in chunks.
     ///
     /// # Errors
     ///

@@ -17,18 +17,18 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::tasks::parent;
 use crate::trace_context::Span;
 
-/// The reason why one node gave no usable answer.
+/// The reason why one node gave no usable response.
 pub(super) enum Failure {
     /// Another try would change nothing, or would not be safe.
     Final(Diagnostic),
-    /// Another try may succeed. The request was certainly not carried out, or is safe to repeat.
+    /// Another try may succeed. The request was certainly not executed, or is safe to repeat.
     Later(Diagnostic),
-    /// No answer.
+    /// The node did not respond.
     Unreached(Unreached),
 }
 
 impl Failure {
-    /// Returns true if the node may have carried out the request.
+    /// Returns true if the node may have executed the request.
     pub(super) fn maybe_applied(&self) -> bool {
         match self {
             Self::Final(why) | Self::Later(why) => why.maybe_applied,
@@ -37,7 +37,7 @@ impl Failure {
     }
 }
 
-/// The reason for a missing answer.
+/// The reason for a missing response.
 #[derive(Default)]
 pub(super) struct Unreached {
     pub(super) why: String,
@@ -72,8 +72,8 @@ impl Unreached {
 }
 
 impl Cluster {
-    /// Asks one node. A client with several secrets proves one after the other, because the node may have only one of
-    /// them while the secret is replaced.
+    /// Sends a request to one node. A client with several secrets tries each in turn, because the node may have only
+    /// one of them during a secret rotation.
     ///
     /// The future is boxed, because each crate that awaits an `async fn` compiles it again, with the whole HTTP client.
     pub(super) fn ask<'a>(
@@ -98,7 +98,7 @@ impl Cluster {
         })
     }
 
-    /// Asks one node at its address, or on the way that its signpost names.
+    /// Sends a request to one node, at its own address or at the address that its signpost gives.
     async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
         let way = self.local_way(node).await;
         match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
@@ -119,7 +119,7 @@ impl Cluster {
         self.local.as_ref()?.way_to(bare(node), &self.credentials).await
     }
 
-    /// Sends a request to a node at the address `at`, and reads the answer.
+    /// Sends a request to a node at the address `at`, and reads the response.
     async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
         // The node gives up on the cluster before this client gives up on the node, because the node's error says
         // more than a missing answer. A repeatable request does not stay with one node for long, as that node may be
@@ -143,7 +143,7 @@ impl Cluster {
                 late(left)
             } else {
                 let why = format!("the transfer was not complete after {left:.1?}");
-                Unreached { why, remedy: Some("on a slow line, raise --timeout or leave it out"), ..late(left) }
+                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..late(left) }
             }),
         };
         let (head, body) = answer.map_err(|why| Failure::Unreached(Unreached { gained: progress.gained(), ..why }))?;
@@ -164,7 +164,7 @@ impl Cluster {
         Err(Failure::Final(explained(diagnostic)))
     }
 
-    /// Sends a message and reads the whole answer, without a time limit.
+    /// Sends a message and reads the whole response, without a time limit.
     async fn transfer(&self, message: http::Request<Full<Bytes>>) -> Result<(http::response::Parts, Bytes), Unreached> {
         let response = self.http.request(message).await;
         let (head, body) = response.map_err(|error| Unreached::broken(&error, !error.is_connect()))?.into_parts();
@@ -232,5 +232,5 @@ const SHARE_MAX: Duration = Duration::from_secs(3);
 /// Maximum time that a node may take beyond the time that it was given.
 pub(super) const MARGIN_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum size of an answer in bytes. A batch of task views can be long.
+/// Maximum size of a response in bytes. A batch of task views can be long.
 pub(super) const BODY_MAX: usize = 64 * 1024 * 1024;

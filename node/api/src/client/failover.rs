@@ -1,4 +1,4 @@
-//! Failover: a request goes to one node after the other, until one answers or the time has run out.
+//! Failover: a request is sent to each node in turn, until a node responds or the time has run out.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,17 +10,18 @@ use crate::cluster::{monitoring, status};
 use crate::diagnostic::{Code, Diagnostic};
 
 impl Cluster {
-    /// Sends a request to one node after the other until one answers.
+    /// Sends a request to each node in turn until a node responds.
     ///
     /// # Errors
     ///
-    /// The last error that a node answered, or that no node was reached. `maybe_applied` is true if the request may
-    /// have been carried out.
+    /// The last error that a node returned, or that no node was reached. `maybe_applied` is true if the request may
+    /// have been executed.
     pub async fn send<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
         self.send_raw(request.answering(), &mut false).await.map(Reply::answering)
     }
 
-    /// Sends a write that has a once key. The refusal of a later try does not hide that an earlier one may have worked.
+    /// Sends a write that has an idempotency key. If a later try is rejected, the error still reports that an earlier
+    /// try may have succeeded.
     pub(super) async fn send_once<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
         let mut maybe_applied = false;
         let sent = self.send_raw(request.repeatable().answering(), &mut maybe_applied).await;
@@ -28,7 +29,7 @@ impl Cluster {
     }
 
     /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once. Sets `maybe_applied` if a
-    /// failed try may have been carried out.
+    /// failed try may have been executed.
     async fn send_raw(&self, request: Request, maybe_applied: &mut bool) -> Result<Reply, Diagnostic> {
         let mut begin = Instant::now();
         let mut answered: Option<Diagnostic> = None;
@@ -95,8 +96,9 @@ impl Cluster {
         unreachable!("the loop ends by returning")
     }
 
-    /// Asks one node of the list. A request that cannot be repeated goes only to a node that has shown a sign of life.
-    /// A frozen node and the proxy of a dead one accept connections, and the outcome would be unknown.
+    /// Sends a request to one node of the list. A request that is not safe to repeat goes only to a node that is known
+    /// to be alive, because a frozen node and the proxy of a dead node both accept connections, and the outcome would
+    /// be unknown.
     async fn ask_if_up(&self, place: usize, request: &Request, left: Duration) -> Result<Reply, Failure> {
         let (node, begin) = (&self.nodes[place], Instant::now());
         let is_up = self.is_preferred_up.load(Ordering::Relaxed) && self.preferred.load(Ordering::Relaxed) == place;
@@ -164,8 +166,8 @@ fn with_causes(diagnostic: Diagnostic, unreached: &[(&str, Unreached)]) -> Diagn
     unreached.iter().fold(diagnostic, |diagnostic, (node, why)| diagnostic.cause(format!("{node}  {}", why.why)))
 }
 
-/// Returns the pause after a round: at most 20 ms at first, later at most 500 ms. It is random, so that many clients
-/// do not return at the same time.
+/// Returns the delay after a round: at most 20 ms at first, later at most 500 ms. It is random, so that many clients do
+/// not return at the same time.
 fn backoff(round: u32) -> Duration {
     let full = (20u64 << round.min(5)).min(500);
     Duration::from_millis(full / 2 + rand::random_range(0..=full / 2))

@@ -1,11 +1,11 @@
-//! The way from a command to a protected node on its own machine.
+//! The route from a command to a protected node on its own machine.
 //!
-//! A loopback address stands for plain HTTP, which such a node refuses. Its [signpost](crate::signpost)
-//! names two other ways: the Unix socket, and HTTPS.
+//! A loopback address stands for plain HTTP, which such a node refuses. Its [signpost](crate::signpost) names two other
+//! ways: the Unix socket, and HTTPS.
 //!
 //! # Invariants
 //!
-//! * A client with a token never takes the socket by itself, because the limits of its token would not hold there.
+//! * A client with a token never takes the socket automatically, because the limits of its token would not hold there.
 //! * If the operator has asked for tokens on loopback, a client that names the address of the node needs one.
 
 use std::collections::BTreeMap;

@@ -1,15 +1,15 @@
-//! The HTTP client of the command line and of the tests. It reaches a cluster through any node that answers.
+//! The HTTP client of the command line and of the tests. It reaches a cluster through any node that responds.
 //!
 //! # Invariants
 //!
-//! * A request that may have been carried out is sent again only if it is safe to repeat: a read, or a write with a
-//!   once key.
+//! * A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
+//!   idempotency key.
 //! * A node counts as not reached if a proxy answers in its place (see `proxies`). Redirects are not followed.
-//! * A transfer that makes progress uses up no timeout (see `progress`), except that of [`Cluster::within`].
-//! * If every node refuses the connection, the request fails at once (but see [`Cluster::patient`]). The error names
-//!   every address that was tried, with the reason.
+//! * A transfer that makes progress uses up no timeout (see `progress`), except the timeout of [`Cluster::within`].
+//! * If every node refuses the connection, the request fails immediately (but see [`Cluster::patient`]). The error
+//!   names every address that was tried, with the reason.
 //! * A request that is safe to repeat leaves a frozen node after seconds, and continues at another one.
-//! * An answer has a maximum size.
+//! * A response has a maximum size.
 
 mod calls;
 mod connector;
@@ -117,15 +117,15 @@ impl Cluster {
         }
     }
 
-    /// Creates a client for the node of this machine: the one at [`DEFAULT_NODE`], or else one with that port at another
-    /// address. Root and the user of the node need no credentials, because they reach its Unix socket.
+    /// Creates a client for the node of this machine: the one at [`DEFAULT_NODE`], or else a node with that port at
+    /// another address. Root and the user of the node need no credentials, because they reach its Unix socket.
     #[must_use]
     pub fn of_this_machine() -> Self {
         Self { local: Some(Arc::new(LocalNodes::new(true))), ..Self::new([DEFAULT_NODE.to_owned()]) }
     }
 
     /// Lets a loopback address also stand for a node that speaks HTTPS. Root and the user of the node reach it at its
-    /// Unix socket, unless they have a token or the node requires one. Other clients need its authority.
+    /// Unix socket, unless they have a token or the node requires one. Other clients need its CA certificate.
     #[must_use]
     pub fn or_local(self) -> Self {
         Self { local: Some(Arc::new(LocalNodes::new(false))), ..self }
@@ -144,7 +144,7 @@ impl Cluster {
         Self { parent: parent::of_environment(), ..self }
     }
 
-    /// Sends these credentials. If they have an authority, nodes on other machines are asked with HTTPS.
+    /// Sets the credentials. If they include a CA certificate, nodes on other machines are contacted over HTTPS.
     #[must_use]
     pub fn with(mut self, credentials: Credentials) -> Self {
         self.http = client(&credentials, &self.is_far);
@@ -178,7 +178,7 @@ impl Cluster {
         self.timeout
     }
 
-    /// Returns a client with a timeout that is longer by `wait`, for a request whose good answer may take that long:
+    /// Returns a client with a timeout that is longer by `wait`, for a request whose good response may take that long:
     /// see [`Request::waits`].
     #[must_use]
     pub fn waiting(&self, wait: Duration) -> Self {
@@ -192,7 +192,7 @@ impl Cluster {
         self
     }
 
-    /// Does the same for nodes that may be starting. A wrong setting, such as a refused certificate, fails at once.
+    /// Does the same for nodes that may be starting. A wrong setting, such as a refused certificate, fails immediately.
     #[must_use]
     pub fn awaiting_start(mut self) -> Self {
         self.gives_up_at = |why| why.remedy.is_some();
@@ -219,7 +219,7 @@ impl Cluster {
         self
     }
 
-    /// Asks the address with this index first, counted round the list.
+    /// Contacts the address with this index first. The index wraps around at the end of the list.
     #[must_use]
     pub fn beginning_at(self, index: usize) -> Self {
         Self { preferred: Arc::new(AtomicUsize::new(index % self.nodes.len().max(1))), ..self }
@@ -240,7 +240,7 @@ impl Cluster {
         self.send(Request::get(path)).await?.json()
     }
 
-    /// Posts JSON that carries once keys, so that the request can be sent again.
+    /// Posts JSON that carries idempotency keys, so that the request can be sent again.
     ///
     /// # Errors
     ///

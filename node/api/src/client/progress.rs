@@ -1,7 +1,7 @@
-//! The progress of one exchange, which tells a slow line from a frozen node.
+//! The progress of one exchange, which distinguishes a slow network from a frozen node.
 //!
 //! The time limit of an exchange counts from its last progress. Progress is a byte that arrives at either end. A proxy
-//! or a tunnel may accept a large request at once, and pass it on slowly. So for such a request, a sign of life on
+//! or a tunnel may accept a large request immediately, and pass it on slowly. So for such a request, a sign of life on
 //! another connection counts, too. `line.py` in the Python package has the same rules.
 //!
 //! # Invariants
@@ -84,10 +84,11 @@ fn reading(connection: &CaptureConnection) -> Option<u64> {
     extras.get::<Meter>()?.bytes()
 }
 
-/// The slowest transfer that counts as progress, in bytes per second. Many transfers may share one line.
+/// The slowest transfer that counts as progress, in bytes per second. Many transfers may share one network link.
 pub const RATE_MIN: u64 = 1024;
 
-/// The slowest line behind a buffer, in bytes per second, and the longest stay in the buffer.
+/// The slowest assumed link behind a buffer, in bytes per second, and the longest time that data may stay in the
+/// buffer.
 const BUFFERED_RATE_MIN: u64 = 8 * 1024;
 const BUFFERED_MAX: Duration = Duration::from_secs(60);
 

@@ -1,7 +1,8 @@
-//! Answers that do not come from a node: redirects, login pages and errors of proxies.
+//! Responses that do not come from a node: redirects, login pages and errors of proxies.
 //!
-//! A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the schema
-//! of a document, the type of a problem, or the header of a raw value. `proxies.py` in the Python package does the same.
+//! A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the
+//! schema of a document, the type of a problem, or the header of a raw value. `proxies.py` in the Python package does
+//! the same.
 
 use axum::http::response::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -12,7 +13,7 @@ use crate::cluster::{monitoring, status};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::SCHEMA;
 
-/// Returns true if an answer is that of a node, in the encoding in which the node has sent it.
+/// Returns true if a response comes from a node, and still has the encoding in which the node sent it.
 pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool {
     let path = request.path.split('?').next().unwrap_or_default();
     let has = |mark: &str| body.windows(mark.len()).any(|part| part == mark.as_bytes());
@@ -37,7 +38,7 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
     }
 }
 
-/// Returns the meaning of an answer that is not from a node.
+/// Returns the meaning of a response that is not from a node.
 pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> Failure {
     let unreached = |sent| Unreached::new(in_words(head), sent);
     let refused = |code| {
@@ -57,7 +58,7 @@ pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> Failure {
     }
 }
 
-/// Describes an answer that is not from a node.
+/// Describes a response that is not from a node.
 pub(super) fn in_words(head: &Parts) -> String {
     let target = text(head, header::LOCATION).filter(|_| head.status.is_redirection());
     let detail = match (target, coding(head)) {

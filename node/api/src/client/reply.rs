@@ -1,4 +1,4 @@
-//! The answer of a node.
+//! The response of a node.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::request::Raw;
 
-/// A successful answer of a node.
+/// A successful response of a node.
 #[derive(Clone, Debug)]
 pub struct Reply<A = Raw> {
     /// The status.
@@ -35,14 +35,14 @@ impl<A> Reply<A> {
         Reply::new(self.status, self.headers, self.body, self.node, self.asked)
     }
 
-    /// Returns the time since the try that got this answer began. A lease counts from then, however long earlier tries
-    /// have taken.
+    /// Returns the time since the try that got this response began. A lease counts from then, however long earlier
+    /// tries have taken.
     #[must_use]
     pub fn age(&self) -> Duration {
         platform::uptime().saturating_sub(self.asked)
     }
 
-    /// Parses the body as the answer of the endpoint.
+    /// Parses the body as the response of the endpoint.
     ///
     /// # Errors
     ///

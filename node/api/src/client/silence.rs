@@ -1,11 +1,11 @@
-//! A note for the user of a client that no node answers.
+//! A notice for the user when no node responds to the client.
 
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Prints one note for each time without an answer. Cheap to clone.
+/// Prints one notice for each period without a response. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Silence {
     note: Arc<dyn Fn(String) + Send + Sync>,
@@ -36,7 +36,7 @@ impl Debug for Silence {
     }
 }
 
-/// Time without an answer after which the note is printed.
+/// Time without a response after which the note is printed.
 const SILENCE: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

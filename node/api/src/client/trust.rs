@@ -1,5 +1,5 @@
-//! The authorities that an HTTP client trusts. They change when the secret of the cluster is replaced, so a client
-//! follows their file.
+//! The CA certificates that an HTTP client trusts. They change when the secret of the cluster is replaced, so the
+//! client watches their file for changes.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,14 +10,14 @@ use security::{FileStamp, HttpsClient, Keyring, Rejection};
 
 use crate::parse;
 
-/// The source of the authorities. Cheap to clone.
+/// The source of the CAs. Cheap to clone.
 #[derive(Clone)]
 pub(super) enum Trust {
-    /// A text, which never changes.
+    /// A string, which never changes.
     Text(HttpsClient),
     /// A file, with the client for its last usable content.
     File(Arc<(FileStamp, Mutex<HttpsClient>)>),
-    /// The secret, from which the authorities follow.
+    /// The secret, from which the CA certificates are derived.
     Secret(Arc<Keyring>),
 }
 
@@ -38,7 +38,7 @@ impl Trust {
     }
 }
 
-/// Returns a client that trusts the authorities in a file, or the reason why they cannot be used.
+/// Returns a client that trusts the CAs in a file, or the reason why they cannot be used.
 pub(super) fn read(path: &Path) -> Result<HttpsClient, String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
     HttpsClient::new(&String::from_utf8_lossy(&parse::text_of_file(&bytes)))
@@ -65,7 +65,7 @@ pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
     })
 }
 
-/// The error of a client that trusts no authority at all.
+/// The error of a client that has no CA certificate.
 #[derive(Debug)]
 pub(super) struct NoAuthority;
 
@@ -73,6 +73,6 @@ impl Error for NoAuthority {}
 
 impl fmt::Display for NoAuthority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the address needs HTTPS, but no authority is known to verify its certificate")
+        f.write_str("the address needs HTTPS, but no CA certificate is known to verify its certificate")
     }
 }

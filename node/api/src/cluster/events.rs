@@ -1,4 +1,4 @@
-//! Answers of the route for events.
+//! The endpoint for cluster events, and its responses.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::types::Schema;
 endpoints! {
     group "cluster";
 
-    /// Read what has happened, in causal order.
+    /// Read the events of the cluster, in causal order.
     LIST: Endpoint<(), EventsQuery, ClusterEvents> = GET "/v1/events", "listEvents" {
-        .header_after("after", "Last-Event-ID", "The same as `after`, and it has precedence.")
+        .header_after("after", "Last-Event-ID", "The same as `after`. It takes precedence if both are given.")
         .status(200, "A page of events.")
         .events(
             "With `watch`: the events `event` (`ClusterEvent`), `progress` and `gap` (`EventPlace`), and `problem`.",
@@ -23,13 +23,13 @@ endpoints! {
 query! {
     /// The query of [`LIST`].
     EventsQuery {
-        /// The id of the event after which to begin.
+        /// Returns the events after the event with this id.
         after: Option<String>,
-        /// Only events whose subject begins with this text, and those about the cluster.
+        /// Selects only events whose subject begins with this string, and events about the cluster itself.
         prefix: Option<String>,
-        /// The time to wait for an event, at most a minute.
+        /// The maximum time to wait for an event, up to one minute.
         wait: Option<Duration>,
-        /// A stream instead of one answer.
+        /// Returns a stream of events instead of a single response.
         watch: bool,
     }
 }
@@ -41,11 +41,11 @@ rows!(ClusterEvents<ClusterEvent>);
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterEvent {
-    /// The place in the log, such as `120-1`. The order of the ids is that of the events.
+    /// The position of the event in the log, such as `120-1`. Ids are ordered in the same way as the events.
     pub id: String,
-    /// The name for programs, for example `master.elected`.
+    /// The machine-readable name of the event, for example `master.elected`.
     pub name: String,
-    /// The date, as the node that answers knows it.
+    /// The wall-clock time of the event, according to the responding node.
     pub date: String,
     /// The cluster time, as in the histories of tasks. It is the same at every node.
     pub at_ms: u64,
@@ -53,34 +53,35 @@ pub struct ClusterEvent {
     pub node: Option<String>,
     /// The name of that node.
     pub label: Option<String>,
-    /// The task, session, schedule or kind that the event is about. `None` if it is about the node.
+    /// The task, session, schedule or task type that the event is about. Null if the event is about the node.
     pub subject: Option<String>,
-    /// The event as a sentence.
+    /// A human-readable description of the event.
     pub text: String,
 }
 
-/// Events in their order.
+/// A page of events, in order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct ClusterEvents<T = ClusterEvent> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The events. Empty if there were none until the wait expired.
+    /// The events. Empty if none occurred before the wait expired.
     pub events: Vec<T>,
     /// The value of `after` for the next request.
     pub next: String,
-    /// True if there are further events already.
+    /// True if more events are already available.
     pub has_more: bool,
-    /// The place up to which events may be missing, because the node no longer has all of them.
+    /// The position up to which events may be missing, because the node has discarded some of them.
     pub missing_up_to: Option<String>,
 }
 
-/// The data of the events `gap` and `progress` of a stream: a place in the log.
+/// The data of the `gap` and `progress` events of a stream: a position in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct EventPlace {
-    /// The place. After `gap`, events up to here may be missing. After `progress`, all events up to here were sent.
+    /// The position. In a `gap` event, events up to this position may be missing. In a `progress` event, all events up
+    /// to this position have been sent.
     pub up_to: String,
 }

@@ -7,19 +7,20 @@ use crate::types::Schema;
 endpoints! {
     group "cluster";
 
-    /// Read the activity of the last hour.
+    /// Read the activity of the cluster during the last hour.
     GET: Endpoint<(), (), Activity> = GET "/v1/history", "getHistory";
 }
 
-/// The activity of the whole cluster, as the asked node has recorded it in memory since its start. It needs no quorum.
+/// The activity of the whole cluster, as the responding node has recorded it in memory since it started. Reading it
+/// does not need a quorum.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Activity {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The intervals of the last hour, oldest first. They last 5 seconds, or 15 at a node without the log. The last
-    /// one ends now, and is shorter.
+    /// The intervals of the last hour, oldest first. An interval lasts 5 seconds, or 15 seconds on a node that does not
+    /// hold the log. The last interval ends at the time of the request, and is therefore shorter.
     pub samples: Vec<ActivitySample>,
 }
 
@@ -32,14 +33,14 @@ pub struct ActivitySample {
     pub ago_ms: u64,
     /// The length of the interval, in milliseconds.
     pub length_ms: u64,
-    /// The number of tasks that were waiting at its end.
+    /// The number of tasks that were waiting at the end of the interval.
     pub waiting: u64,
-    /// The number of tasks that were running at its end.
+    /// The number of tasks that were running at the end of the interval.
     pub running: u64,
-    /// The number of tasks that were done during the interval.
+    /// The number of tasks that finished successfully during the interval.
     pub done: u64,
     /// The number of attempts that ended without a result: they failed, timed out, or were cancelled or lost.
     pub failed_attempts: u64,
-    /// The number of revisions: changes of keys, tasks, rights and sessions.
+    /// The number of revisions, that is, changes to keys, tasks, coordination primitives and sessions.
     pub writes: u64,
 }

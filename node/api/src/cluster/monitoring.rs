@@ -1,4 +1,4 @@
-//! The endpoints outside of `/v1`: health checks, metrics, the description and the page for browsers.
+//! The endpoints outside of `/v1`: health checks, metrics, the OpenAPI description and the web UI.
 
 use bytes::Bytes;
 
@@ -9,15 +9,15 @@ use crate::request::{Raw, Request};
 endpoints! {
     group "node";
 
-    /// Check that the process works.
+    /// Check that the process is alive.
     LIVE: Endpoint<(), HealthQuery, Raw> = GET "/livez", "checkAlive", public { .with(checks) };
 
-    /// Check that the node is ready: it has joined, caught up and knows a master.
+    /// Check that the node is ready: it has joined the cluster, has caught up, and knows a master.
     READY: Endpoint<(), HealthQuery, Raw> = GET "/readyz", "checkReady", public { .with(checks) };
 
     /// Read the metrics.
     METRICS: Endpoint<(), (), Raw> = GET "/metrics", "getMetrics" {
-        .other(200, "text/plain", "Metrics in the format of Prometheus.")
+        .other(200, "text/plain", "Metrics in the Prometheus text format.")
     };
 
     /// Read the OpenAPI description of all endpoints.
@@ -28,26 +28,27 @@ endpoints! {
     /// Read a short overview.
     OVERVIEW: Endpoint<(), (), Raw> = GET "/", "getOverview", leads_to_page {
         .other(200, "text/plain", "The most important routes.")
-        .empty(307, "A browser is sent to `/ui`.")
+        .empty(307, "Browsers are redirected to `/ui`.")
     };
 
-    /// Open the page for browsers.
+    /// Open the web UI.
     PAGE: Endpoint<(), (), Raw> = GET "/ui", "getPage", page {
         .other(200, "text/html", "Success.")
-        .empty(304, "The browser has the file already.")
+        .empty(304, "The browser's cached copy is up to date.")
     };
 
-    /// Read a file of the page.
+    /// Read a file of the web UI.
     PAGE_FILE: Endpoint<Name, (), Raw> = GET "/ui/{file}", "getPageFile", page {
         .other(200, "*/*", "Success.")
-        .empty(304, "The browser has the file already.")
+        .empty(304, "The browser's cached copy is up to date.")
     };
 }
 
-/// The query of a health check. Other parameters are ignored, because a probe would take their refusal for a failure.
+/// The query of a health check. Other parameters are ignored, because a probe would mistake their rejection for a
+/// failed check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HealthQuery {
-    /// A line for each check.
+    /// Adds a line for each check.
     pub verbose: bool,
 }
 
@@ -66,12 +67,12 @@ impl Input for HealthQuery {
 #[cfg(test)]
 impl crate::openapi::Described for HealthQuery {
     fn describe(operation: &mut crate::openapi::Operation<'_>) {
-        operation.query("verbose", crate::openapi::Form::Flag, "A line for each check.");
+        operation.query("verbose", crate::openapi::Form::Flag, "Adds a line for each check.");
     }
 }
 
 #[cfg(test)]
 fn checks(operation: &mut crate::openapi::Operation<'_>) {
-    operation.other(200, "text/plain", "All checks hold.");
+    operation.other(200, "text/plain", "All checks pass.");
     operation.other(503, "text/plain", "The checks that fail, with the reasons.");
 }

@@ -7,23 +7,24 @@ use crate::types::Schema;
 endpoints! {
     group "cluster";
 
-    /// List what is wrong with the cluster.
+    /// List the current problems of the cluster.
     LIST: Endpoint<(), (), ClusterProblems> = GET "/v1/problems", "listProblems";
 }
 
-/// The problems that the asked node sees. It needs no quorum. A token with a prefix gets those of the nodes and of its
-/// own names.
+/// The problems that the responding node can see. Reading them does not need a quorum. A token that is restricted to a
+/// prefix sees the problems of the nodes, and the problems that concern names with its prefix.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterProblems {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The problems, the critical ones first, and at most ten with the same code and severity.
+    /// The problems, with critical problems first. At most ten problems with the same code and severity are listed.
     pub problems: Vec<ClusterProblem>,
     /// The number of further problems that are not listed.
     pub omitted: u64,
-    /// The checks that were not completed, each as `what: why`. All is well only if this is empty, too.
+    /// The checks that could not be completed, each in the form `what: why`. The cluster is known to be healthy only if
+    /// both this list and `problems` are empty.
     pub unchecked: Vec<String>,
 }
 
@@ -37,23 +38,24 @@ impl ClusterProblems {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ClusterProblem {
-    /// The sort of problem, for programs.
+    /// A machine-readable code for the type of problem.
     pub code: ProblemCode,
-    /// The urgency.
+    /// The severity of the problem.
     pub severity: Severity,
-    /// The name of the node, kind, schedule or set, as the code says. Empty if the problem concerns the whole cluster.
+    /// The name of the affected node, task type, schedule or shard set, depending on `code`. Empty if the problem
+    /// concerns the whole cluster.
     pub subject: String,
-    /// The problem, for people.
+    /// A human-readable description of the problem.
     pub message: String,
-    /// The next step, for people.
+    /// A suggestion for what to do next.
     pub hint: String,
-    /// The id of a task that shows the problem.
+    /// The id of a task that is an example of the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
 }
 
 words! {
-    /// The urgency of a problem.
+    /// The severity of a problem.
     Severity {
         /// Work has stopped, or will stop at the next failure.
         Critical = "critical",
@@ -63,66 +65,71 @@ words! {
 }
 
 words! {
-    /// A sort of problem.
+    /// The type of a problem.
     ProblemCode {
         /// The cluster has no working master.
         NoMaster = "no-master",
-        /// The asked node has seen more than three changes of the master within 15 minutes.
+        /// The responding node has seen more than three changes of the master within 15 minutes.
         MasterChanges = "master-changes",
-        /// A voter does not answer. The subject is the node.
+        /// A voter is not responding. The subject is the node.
         VoterDown = "voter-down",
-        /// At least ten nodes, and a tenth of all, do not answer.
+        /// At least ten nodes, and at least a tenth of all nodes, are not responding.
         NodesDown = "nodes-down",
-        /// One zone has a majority of three or more voters. The subject is the zone.
+        /// A single zone contains the majority of the voters, in a cluster with three or more voters. The subject is
+        /// the zone.
         ZoneMajority = "zone-majority",
-        /// A node with `--never-vote` still has its earlier vote. The subject is the node.
+        /// A node that runs with `--never-vote` is still a voter. The subject is the node.
         UnwantedVote = "unwanted-vote",
         /// The disk of a node is nearly full. The subject is the node.
         Disk = "disk",
         /// The certificate of a node expires within 14 days, or is not valid. The subject is the node.
         Certificate = "certificate",
-        /// The data takes 90 % of the quota, or one sort of data takes 90 % of its share.
+        /// The data uses 90% of the quota, or one category of data uses 90% of its share.
         Quota = "quota",
-        /// Unfinished tasks take 80 % of their limit.
+        /// Unfinished tasks use 80% of their limit.
         Backlog = "backlog",
-        /// Sessions, nodes, workers or stored replies take 90 % of a fixed limit.
+        /// Sessions, nodes, workers or stored replies have reached 90% of a fixed limit.
         Capacity = "capacity",
-        /// Tasks wait, and no worker can run them. The subject is their kind.
+        /// Tasks are waiting, and no worker can run them. The subject is their task type.
         NoWorker = "no-worker",
-        /// Tasks wait for each other, or for permits that they hold. The subject is the kind of a stuck task.
+        /// Tasks are waiting for each other, or for permits that they themselves hold. The subject is the task type of
+        /// a stuck task.
         Deadlock = "deadlock",
-        /// Tasks wait, because their kind is paused. The subject is the kind.
+        /// Tasks are waiting because their task type is paused. The subject is the task type.
         Paused = "paused",
-        /// Tasks cannot go on with their steps, for example because new code cannot read a stored value. The subject is
-        /// their kind.
+        /// Workflows cannot continue with their steps, for example because new code cannot read a stored value. The
+        /// subject is their task type.
         PausedTasks = "paused-tasks",
-        /// A kind accepts no new tasks. The subject is the kind.
+        /// A task type is draining, so it accepts no new tasks. The subject is the task type.
         Draining = "draining",
         /// A schedule has skipped its last run, or a run within the last hour. The subject is the schedule.
         ScheduleSkips = "schedule-skips",
         /// The last run of a schedule has failed or was lost. The subject is the schedule.
         FailingSchedule = "failing-schedule",
-        /// Tasks fail at a worker or on its GPUs, and succeed elsewhere. The subject is the worker.
+        /// Tasks fail on one worker or on its GPUs, but succeed elsewhere. The subject is the worker.
         FailingWorker = "failing-worker",
-        /// A hook has failed, so a failure may be unreported. The subject is its schedule, its job, or else its kind.
+        /// A hook has failed, so a failure may have gone unreported. The subject is the hook's schedule or job, or
+        /// otherwise its task type.
         FailedHook = "failed-hook",
-        /// Tasks have failed for good or were lost, and were not replayed.
+        /// The dead-letter queue is not empty: tasks have failed permanently or were lost, and have not been replayed.
         DeadTasks = "dead-tasks",
         /// Tasks wait for an operator, because they may have run before a restore or a recovery.
         HeldTasks = "held-tasks",
-        /// A live member has not released revoked shards. The subject is the set, the kind of actor, or the singleton.
+        /// A live member has not released its revoked shards. The subject is the shard set, the actor type or the
+        /// singleton.
         ShardsStuck = "shards-stuck",
-        /// Messages wait, and no node hosts their actors. The subject is the kind of actor, or the singleton.
+        /// Messages are waiting, and no node hosts their actors. The subject is the actor type or the singleton.
         NoHost = "no-host",
-        /// A mailbox refuses messages. The subject is the kind of actor, or the singleton.
+        /// A mailbox is full and rejects messages. The subject is the actor type or the singleton.
         MailboxFull = "mailbox-full",
-        /// Messages of actors have failed, and were set aside. The subject is the kind of actor.
+        /// Messages of actors have failed, and were set aside. The subject is the actor type.
         DeadLetters = "dead-letters",
-        /// A mailbox waits for newer code, a former host or a failing message. The subject is the kind of actor.
+        /// A mailbox is blocked: it is waiting for newer code, for a former host, or behind a failing message. The
+        /// subject is the actor type.
         ActorStuck = "actor-stuck",
-        /// The start of a singleton fails or hangs. The subject is the singleton.
+        /// A singleton fails or hangs while starting. The subject is the singleton.
         SingletonDown = "singleton-down",
-        /// A node has the only copy of outputs, although it is not the only node. The subject is the node.
+        /// A node has the only copy of some outputs, although the cluster has other nodes. The subject is the node.
         OneCopy = "one-copy",
         /// A node cannot use its store for outputs. The subject is the node.
         Store = "store",

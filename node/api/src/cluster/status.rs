@@ -1,6 +1,6 @@
 //! The state of a node and its cluster: `/v1/status`, `/v1/members` and `/v1/master`.
 //!
-//! An `Option<Option<T>>` is a field that may be missing, null or a value. A client reads null like a missing field.
+//! An `Option<Option<T>>` is a field that may be missing, null or a value. A client treats null like a missing field.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
@@ -22,19 +22,19 @@ endpoints! {
 
     /// List or watch the nodes.
     MEMBERS: Endpoint<(), MembersQuery, Members> = GET "/v1/members", "listMembers" {
-        .status(200, "The nodes that gossip sees.")
+        .status(200, "The nodes that are known through gossip.")
         .events(
             "With `watch`: the events `snapshot` (`Members`), `up`, `changed` and `down` (`Member`), and `problem`.",
         )
     };
 
-    /// Read who is master.
+    /// Read which node is the master.
     MASTER: Endpoint<(), (), Master> = GET "/v1/master", "getMaster";
 
     /// List the masters that the node has seen.
     MASTERS: Endpoint<(), (), Masters> = GET "/v1/masters", "listMasters";
 
-    /// Read how much memory the data takes and may take.
+    /// Read the quota, and how much of it the data uses.
     QUOTA: Endpoint<(), (), Quota> = GET "/v1/quota", "getQuota";
 
     group "administration";
@@ -45,10 +45,10 @@ endpoints! {
     /// Set the quota of a prefix.
     SET_PREFIX_QUOTA: Endpoint<Name, Body<NewQuota>, Quota> = PUT "/v1/quota/{prefix}", "setPrefixQuota", repeatable;
 
-    /// Clear the quota of a prefix.
+    /// Remove the quota of a prefix.
     CLEAR_PREFIX_QUOTA: Endpoint<Name, (), Quota> = DELETE "/v1/quota/{prefix}", "clearPrefixQuota", repeatable;
 
-    /// Read all data after one log entry.
+    /// Download a backup: a consistent copy of all data as of one log entry.
     BACKUP: Endpoint<(), (), Raw> = GET "/v1/backup", "saveBackup" {
         .other(200, "application/octet-stream", "A file for `tenure backup verify` and `tenure backup restore`.")
     };
@@ -57,43 +57,43 @@ endpoints! {
 query! {
     /// The query of [`MEMBERS`].
     MembersQuery {
-        /// A stream of the changes of their sessions.
+        /// Returns a stream of the changes to the nodes' sessions.
         watch: bool,
     }
 }
 
 rows!(Members<Member>);
 
-/// The answer of `GET /v1/status`: the cluster, as the node that answers sees it.
+/// The response to `GET /v1/status`: the cluster as the responding node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Status {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the cluster.
     pub cluster: String,
-    /// The id of the cluster. All digits are zero until the node is in a cluster.
+    /// The id of the cluster. All digits are zero until the node has joined a cluster.
     pub cluster_id: String,
-    /// The id of the node that answers.
+    /// The id of the responding node.
     pub node: String,
-    /// The name of the node that answers.
+    /// The name of the responding node.
     pub label: String,
-    /// The incarnation of the node that answers. It grows with every restart.
+    /// The incarnation number of the responding node. It increases with every restart.
     pub incarnation: u64,
     /// The role of the node in consensus.
     pub role: Role,
-    /// The epoch. It grows with every election.
+    /// The epoch, which Raft calls the term. It increases with every election.
     pub epoch: u64,
-    /// The id of the master, or null if the node knows none.
+    /// The id of the master, or null if the node does not know a master.
     pub master: Option<String>,
-    /// The name of the master, or null if the node knows none.
+    /// The name of the master, or null if the node does not know a master.
     pub master_label: Option<String>,
-    /// True if the master works, as far as the node knows.
+    /// True if the master is working, as far as the node knows.
     pub master_is_fresh: bool,
-    /// The remaining time of the lease in milliseconds, if the node is the master, and zero otherwise.
+    /// The remaining time of the master's lease in milliseconds, or zero if the node is not the master.
     pub lease_ms: u64,
-    /// The index of the last log entry that is known as committed.
+    /// The index of the last log entry that is known to be committed.
     pub commit: u64,
     /// The index of the last log entry that the node has applied.
     pub applied: u64,
@@ -101,38 +101,38 @@ pub struct Status {
     pub revision: u64,
     /// The hash of the data at `applied`. It is equal on all nodes that have applied the same entries.
     pub state_hash: String,
-    /// The part of the node in the log. A master is a voter here.
+    /// The node's role in replicating the log. The master is reported as a voter in this field.
     pub part: Part,
     /// The ids of the voters.
     pub voters: Vec<String>,
     /// The ids of the learners. They hold the log, but do not vote.
     pub learners: Vec<String>,
-    /// The ids of the voters that answer, if the node is the master. Empty otherwise.
+    /// The ids of the voters that are responding, if the node is the master. Empty otherwise.
     pub heard: Vec<String>,
     /// The index of the last entry that was removed from the log of the node. The log begins after it.
     pub log_base: u64,
     /// The index of the last entry in the snapshot of the node, or zero if it has none.
     pub snapshot: u64,
-    /// The version of the cluster, or null if the node cannot find it out. It decides which forms of data the nodes
-    /// write, and rises by itself when all nodes run a newer release.
+    /// The cluster version, or null if the node cannot determine it. It determines which data formats the nodes write,
+    /// and increases automatically when all nodes run a newer release.
     pub version: Option<u16>,
-    /// The snapshot that the node receives at the moment, or null.
+    /// The snapshot that the node is currently receiving, or null.
     pub fetching: Option<Fetching>,
-    /// The reason why the node knows no working master, or null if it knows one.
+    /// The reason why the node does not know a working master, or null if it does.
     pub waits_for: Option<WaitsFor>,
-    /// The numbers of tasks and other objects, or null if the node cannot count them at the moment.
+    /// The counts of tasks and other objects, or null if the node cannot count them at the moment.
     pub tasks: Option<Counts>,
-    /// True if the node is ready: it has its final role and the data.
+    /// True if the node is ready, which means that it has its final role and has received the data.
     pub ready: bool,
-    /// The conditions that must hold before the node is ready.
+    /// The conditions that still have to be met before the node is ready.
     pub unready: Vec<Unready>,
     /// The names of the nodes whose workers are drained. Missing if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub drained: Vec<String>,
-    /// The kinds of task that are paused. Missing if there are none.
+    /// The task types that are paused. Missing if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paused_kinds: Vec<String>,
-    /// The secrets of the node, in the order of its file. Missing if it has none.
+    /// The secrets of the node, in the order in which its secret file lists them. Missing if it has none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<Secret>,
 }
@@ -142,17 +142,18 @@ pub struct Status {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Secret {
-    /// The public name of the secret. It says nothing about the secret itself.
+    /// The public identifier of the secret. It reveals nothing about the secret itself.
     pub id: String,
-    /// True if the node uses the secret for sending. It accepts all of its secrets.
+    /// True if the node uses this secret for sending. A node accepts messages with any of its secrets.
     pub is_sending: bool,
     /// The number of nodes that know the secret.
     pub known_by: usize,
-    /// The names of the nodes that do not know the secret. If it is empty, the others may use the secret for sending.
+    /// The names of the nodes that do not know the secret. When this list is empty, the nodes can start to use the
+    /// secret for sending.
     pub unknown_to: Vec<String>,
 }
 
-/// The progress of a snapshot that a node receives.
+/// The progress of a snapshot that a node is receiving.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -163,20 +164,20 @@ pub struct Fetching {
     pub last: u64,
     /// The number of chunks that have arrived.
     pub staged: u32,
-    /// The number of all chunks, or zero before the first one has arrived.
+    /// The total number of chunks, or zero before the first chunk has arrived.
     pub count: u32,
 }
 
-/// The reason why a node knows no working master.
+/// The reason why a node does not know a working master.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WaitsFor {
     /// The reason.
     pub why: String,
-    /// Details of the reason, for example one for each voter that does not answer.
+    /// Details of the reason, for example one entry for each voter that is not responding.
     pub causes: Vec<String>,
-    /// A remedy.
+    /// A suggestion for how to fix the problem.
     pub hint: Option<String>,
 }
 
@@ -191,38 +192,37 @@ pub struct Unready {
     pub why: String,
     /// Details of the reason.
     pub causes: Vec<String>,
-    /// A remedy, if there is one.
+    /// A suggestion for how to fix the problem, if there is one.
     pub hint: Option<String>,
 }
 
-/// The numbers of tasks and other objects in the data that a node has applied.
+/// The counts of tasks and other objects in the data that a node has applied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Counts {
-    /// Tasks that wait for a worker.
+    /// The number of tasks that are waiting for a worker.
     pub pending: u64,
-    /// Tasks that are assigned to a worker.
+    /// The number of tasks that are assigned to a worker.
     pub assigned: u64,
-    /// Tasks that ended with a result and are still listed.
+    /// The number of tasks that finished successfully and whose records are still kept.
     pub done: u64,
-    /// Tasks that failed or were lost and are still listed.
+    /// The number of failed and lost tasks whose records are still kept.
     pub failed: u64,
-    /// Tasks that were cancelled and are still listed. Missing in answers of the first release, which counts them as
-    /// failed.
+    /// The number of cancelled tasks whose records are still kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancelled: Option<u64>,
-    /// Results that were recorded since the cluster was created.
+    /// The number of results that were recorded since the cluster was created.
     pub results_recorded: u64,
-    /// Late results that were refused since the cluster was created.
+    /// The number of late results that were rejected since the cluster was created.
     pub results_refused: u64,
-    /// Attempts that were assigned since the cluster was created.
+    /// The number of attempts that were assigned since the cluster was created.
     pub attempts: u64,
-    /// Keys.
+    /// The number of keys.
     pub keys: u64,
-    /// Rights that are in use.
+    /// The number of locks and other coordination primitives that are in use.
     pub rights: u64,
-    /// Sessions of clients.
+    /// The number of client sessions.
     pub sessions: u64,
     /// The newest revision in the counted data.
     pub revision: u64,
@@ -232,18 +232,18 @@ pub struct Counts {
     pub time_ms: u64,
 }
 
-/// The answer of `GET /v1/master`: the master, as the node that answers knows it.
+/// The response to `GET /v1/master`: the master, as the responding node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Master {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the master.
     pub master: String,
     /// The name of the master.
     pub master_label: String,
-    /// True if the master works, as far as the node knows.
+    /// True if the master is working, as far as the node knows.
     pub master_is_fresh: bool,
     /// The epoch of the master.
     pub epoch: u64,
@@ -251,20 +251,20 @@ pub struct Master {
     pub http: Option<String>,
 }
 
-/// The answer of `GET /v1/masters`: the newest masters that the node that answers has seen since its start.
+/// The response to `GET /v1/masters`: the most recent masters that the responding node has seen since it started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Masters {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The masters, oldest first. Between the end of one and the beginning of the next, the node knew no working master.
+    /// The masters, oldest first. In a gap between two entries, the node did not know a working master.
     pub masters: Vec<PastMaster>,
-    /// The time since the node has begun to watch, in milliseconds.
+    /// The time since the node started to observe the masters, in milliseconds.
     pub watched_ms: u64,
 }
 
-/// The time during which one master worked without an interruption.
+/// A period during which one master worked without interruption.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -275,27 +275,28 @@ pub struct PastMaster {
     pub master_label: String,
     /// The epoch of the master.
     pub epoch: u64,
-    /// The time since the node first saw the master work, in milliseconds.
+    /// The time since the node first saw this master working, in milliseconds.
     pub began_ago_ms: u64,
-    /// The time since the node last saw the master work, in milliseconds, or null if it works.
+    /// The time since the node last saw this master working, in milliseconds, or null if it is still working.
     pub ended_ago_ms: Option<u64>,
 }
 
-/// The answer of `GET /v1/members`, and the event `snapshot` of `GET /v1/members?watch`.
+/// The response to `GET /v1/members`, and the event `snapshot` of `GET /v1/members?watch`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Members<T = Member> {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The epoch. An event does not have this field.
+    /// The epoch. Not included in events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u64>,
     /// The nodes.
     pub members: Vec<T>,
 }
 
-/// A node, as gossip sees it, with its session. The events of `GET /v1/members?watch` contain only the session.
+/// A node as it is known through gossip, with its session. The events of `GET /v1/members?watch` contain only the
+/// session's data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -304,99 +305,101 @@ pub struct Member {
     pub node: String,
     /// The name of the node.
     pub label: String,
-    /// The incarnation of the node. It grows with every restart.
+    /// The incarnation number of the node. It increases with every restart.
     pub incarnation: u64,
-    /// The part of the node in the cluster. An event does not have this field.
+    /// The role of the node in the cluster. Not included in events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<Part>,
-    /// The state of the node. An event does not have this field.
+    /// The state of the node. Not included in events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<Presence>,
-    /// The address at which other nodes reach the node. Missing if gossip does not see it.
+    /// The address at which other nodes reach the node. Missing if the node is not known through gossip.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
-    /// The address of the node's HTTP server, or null if it has none. Missing if gossip does not see the node.
+    /// The address of the node's HTTP server, or null if it has none. Missing if the node is not known through gossip.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<Option<String>>,
-    /// The round-trip time of a probe in milliseconds, or null. Missing if gossip does not see the node.
+    /// The round-trip time of a probe in milliseconds, or null. Missing if the node is not known through gossip.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rtt_ms: Option<Option<f64>>,
-    /// The id of the node's cluster, if that is another cluster of the same name, and null otherwise.
+    /// The id of the node's cluster, if the node belongs to a different cluster with the same name. Otherwise null.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub foreign_cluster: Option<Option<String>>,
     /// The id of the node's session, or null if it has none. Only nodes with a session run tasks.
     pub session: Option<String>,
-    /// The number of tasks that the node runs at the same time. Missing without a session.
+    /// The number of tasks that the node can run concurrently. Missing if the node has no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
-    /// The number of tasks that are assigned to the node. Missing without a session.
+    /// The number of tasks that are assigned to the node. Missing if the node has no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assigned: Option<u32>,
-    /// The amounts that the node offers, without those of its outside workers. Memory is in bytes.
+    /// The resources that the node offers, excluding the resources of its external workers. Memory is in bytes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The amounts that its attempts hold, without the processors that waiting parents lend. Missing in an event.
+    /// The resources that the node's attempts have reserved, excluding the CPUs that waiting parent tasks lend to other
+    /// tasks. Not included in events.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub used: BTreeMap<String, u64>,
     /// True if the node is drained, so that it gets no tasks. Missing otherwise.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_drained: bool,
-    /// The kinds of task that the node runs.
+    /// The task types that the node runs.
     pub kinds: BTreeSet<String>,
-    /// The labels of the node, which tasks can require. Missing without a session.
+    /// The labels of the node, which tasks can require. Missing if the node has no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
     /// True if the node has a session, and runs with `--never-vote`. Otherwise missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_votes: bool,
-    /// The zone of the node. Missing without a zone or a session.
+    /// The zone of the node. Missing if the node has no zone or no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The release that the node runs. Missing without a session.
+    /// The release that the node runs. Missing if the node has no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
-    /// A kind of task that fails on this node and succeeds on others, or null. Missing without a session.
+    /// A task type that fails on this node and succeeds on others, or null. Missing if the node has no session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failing: Option<Option<Failing>>,
 }
 
-/// A kind of task that fails on one node and succeeds on others. It may concern only one job, tenant or GPU.
+/// A task type that fails on one node but succeeds on others. The failures may be limited to one job, tenant or GPU.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Failing {
-    /// The kind of task.
+    /// The task type.
     pub kind: String,
     /// The cluster time of the first failure since the last success, in milliseconds.
     pub since_ms: u64,
-    /// The message of one failure. It may be cut.
+    /// The message of one of the failures. It may be truncated.
     pub last_failure: String,
-    /// The time since the first failure in milliseconds, or null if it is not known. An event does not have this field.
+    /// The time since the first failure in milliseconds, or null if it is not known. Not included in events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<Option<u64>>,
 }
 
-/// The answer of `GET /v1/quota` and `PUT /v1/quota`. The quota limits the memory that tasks, keys, rights and counters
-/// may take together on every node that holds them.
+/// The response to `GET /v1/quota` and `PUT /v1/quota`. The quota limits the total memory that tasks, keys,
+/// coordination primitives and counters may use on each node that stores them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Quota {
-    /// The name and version of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The quota.
     pub quota_bytes: u64,
-    /// The part of the quota that is taken.
+    /// The amount of the quota that is in use.
     pub taken_bytes: u64,
-    /// The part that is taken by tasks that have not ended or ended in the last ten seconds.
+    /// The amount that is used by the backlog: tasks that are unfinished, or finished in the last ten seconds.
     pub backlog_bytes: u64,
-    /// The largest part that these tasks may take. Further tasks are then refused.
+    /// The maximum size of the backlog. When it is reached, new tasks are rejected.
     pub backlog_max_bytes: u64,
-    /// The part that is taken by the steps of tasks, until these tasks are removed.
+    /// The amount that is used by the steps of tasks. Steps count until their task is removed.
     pub steps_bytes: u64,
-    /// The largest size of these steps. It may exceed the quota, and is 0 before cluster version 8.
+    /// The maximum total size of these steps. It may exceed the quota.
     pub steps_max_bytes: u64,
-    /// The prefixes with a quota of their own. A token with a prefix sees those that bind it.
+    /// The prefixes that have their own quota. A token that is restricted to a prefix sees only the quotas that apply
+    /// to it.
     pub prefixes: Vec<PrefixQuota>,
 }
 
@@ -408,9 +411,9 @@ pub struct Quota {
 pub struct PrefixQuota {
     /// The prefix.
     pub prefix: String,
-    /// Its quota.
+    /// The quota of the prefix.
     pub quota_bytes: u64,
-    /// The part that is taken. Accepted work may exceed the quota.
+    /// The amount that is in use. Work that was already accepted can exceed the quota.
     pub taken_bytes: u64,
 }
 
@@ -419,36 +422,36 @@ pub struct PrefixQuota {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewQuota {
-    /// The new quota, at most 1 TiB. That of the cluster is at least 64 MiB.
+    /// The new quota, at most 1 TiB. The quota of the cluster must be at least 64 MiB.
     pub quota_bytes: u64,
 }
 
 words! {
     /// The role of a node in consensus.
     Role {
-        /// Follows a leader or waits for one.
+        /// The node follows a leader, or is waiting for one.
         Follower = "follower",
-        /// Asks the voters if it would win an election.
+        /// The node is asking the voters whether it would win an election.
         PreCandidate = "pre-candidate",
-        /// Asks for votes in a new epoch.
+        /// The node is requesting votes in a new epoch.
         Candidate = "candidate",
-        /// Was elected in its epoch.
+        /// The node was elected in its epoch.
         Leader = "leader",
-        /// Has stopped after a fatal error, for example of its disk.
+        /// The node has stopped after a fatal error, for example a disk error.
         Halted = "halted",
     }
 }
 
 words! {
-    /// The part of a node in the cluster.
+    /// The role of a node in the cluster.
     Part {
-        /// Leads the cluster. It is also a voter.
+        /// The node leads the cluster. It is also a voter.
         Master = "master",
-        /// Holds the log and votes.
+        /// The node holds the log and votes.
         Voter = "voter",
-        /// Holds or receives the log, and does not vote.
+        /// The node holds or is receiving the log, but does not vote.
         Learner = "learner",
-        /// Holds no log. It only runs tasks and forwards requests.
+        /// The node does not hold the log. It only runs tasks and forwards requests.
         Member = "member",
     }
 }
@@ -456,11 +459,11 @@ words! {
 words! {
     /// The state of a node, according to gossip.
     Presence {
-        /// The node answers.
+        /// The node is responding.
         Alive = "alive",
         /// The node missed a probe.
         Suspect = "suspect",
-        /// The node does not answer.
+        /// The node is not responding.
         Unreachable = "unreachable",
         /// The node left the cluster.
         Left = "left",

@@ -14,9 +14,9 @@ endpoints! {
 query! {
     /// The query of [`LIST`].
     CountersQuery {
-        /// Only counters whose names begin with this text.
+        /// Selects only counters whose names begin with this string.
         prefix: Option<String>,
-        /// The page begins after this name.
+        /// Returns the items after this name.
         after: Option<String>,
         /// The maximum number of counters, at most 1000.
         limit: Option<u32>,
@@ -26,12 +26,12 @@ query! {
 paged!(CountersQuery);
 rows!(Counters<Counter> in counters, next |page, _| page.next.as_deref());
 
-/// One page of counters, in the order of their names.
+/// One page of counters, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Counters<T = Counter> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The counters.
     pub counters: Vec<T>,

@@ -1,4 +1,4 @@
-//! Requests and answers of the routes for rights and counters.
+//! Requests and responses for counters and coordination primitives. In the API, a primitive is called a `right`.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ endpoints! {
     /// Claim the {kind} for a session.
     CLAIM: Endpoint<RightId, Body<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" { .with(claimed) };
 
-    /// Remove what the {kind} has stored.
+    /// Remove the stored data of the {kind}.
     FORGET: Endpoint<RightId, (), Changed> = DELETE "/v1/{kinds}/{name}", "forget{Kind}";
 
     /// Read a claim.
@@ -34,7 +34,7 @@ endpoints! {
     RELEASE: Endpoint<(RightId, Name), OwnerQuery, Claim> =
         DELETE "/v1/{kinds}/{name}/claims/{claim}", "release{Kind}" { .required("session") };
 
-    /// Record the outcome of a once, or finish an item.
+    /// Settle a claim: record the outcome of a once, or finish a queue item.
     SETTLE: Endpoint<(RightId, Name), Upload<OwnerQuery>, Changed> =
         POST "/v1/{kinds}/{name}/claims/{claim}/settle", "settle{Kind}" {
             .required("session")
@@ -52,14 +52,14 @@ endpoints! {
 
     group "queues";
 
-    /// Add an item.
+    /// Add an item to a queue.
     PUSH: Endpoint<Name, Body<NewItem>, Changed> = POST "/v1/queues/{name}/items", "pushItem" {
         .status(201, "The item is in the queue.")
     };
 
     group "rights";
 
-    /// List the rights that are in use.
+    /// List the locks and other coordination primitives that are in use.
     LIST: Endpoint<(), RightsQuery, Rights> = GET "/v1/rights", "listRights";
 
     group "counters";
@@ -69,7 +69,7 @@ endpoints! {
 
     /// Add to a counter.
     ADD: Endpoint<Name, Body<Addition>, Counter> = POST "/v1/counters/{name}", "addToCounter" {
-        .header("Idempotency-Key", "A second addition with the same key changes nothing.")
+        .header("Idempotency-Key", "A repeated addition with the same key has no effect.")
     };
 
     /// Remove a counter.
@@ -80,35 +80,35 @@ endpoints! {
 fn shown(operation: &mut crate::openapi::Operation<'_>) {
     operation
         .order(&["after", "wait", "after_fence", "waiters", "watch"])
-        .status(200, "The right, with a page of its holders.")
+        .status(200, "The primitive, with a page of its holders.")
         .events("With `watch`: the events `right` (`Right`), `changed` (`RightChanges`), and `problem`.")
         .event::<RightChanges>();
 }
 
 #[cfg(test)]
 fn claimed(operation: &mut crate::openapi::Operation<'_>) {
-    operation.status(201, "The claim is granted.").status(202, "With `stay`: the claim is granted or waits.");
+    operation.status(201, "The claim is granted.").status(202, "With `stay`: the claim is granted or is waiting.");
 }
 
 query! {
     /// The query of [`GET`].
     RightQuery {
-        /// With `wait`: the answer comes when the right has changed after this revision.
+        /// With `wait`: responds as soon as the primitive has changed after this revision.
         after: Option<Revision>,
-        /// The page of holders begins after this fence.
+        /// Returns the holders after this fencing token.
         after_fence: Option<Fence>,
-        /// The time to wait for a change, at most two minutes.
+        /// The maximum time to wait for a change, up to two minutes.
         wait: Option<Duration>,
-        /// A stream of the whole right, or of its changes.
+        /// Returns a stream of the complete state of the primitive (`true`), or of its changes (`changes`).
         watch: Option<String> as Word(&["true", "changes"]),
-        /// Also the first 1,000 claims that wait.
+        /// Includes the first 1,000 waiting claims.
         waiters: bool,
     }
     ignores |query| if query.watched().is_some() { &["after", "after_fence", "wait"] } else { &[] }
 }
 
 impl RightQuery {
-    /// Returns the value of `watch`, unless it says that the request is no watch.
+    /// Returns the value of `watch`, unless it says that the request is not a watch.
     #[must_use]
     pub fn watched(&self) -> Option<&str> {
         self.watch.as_deref().filter(|word| !["false", "0"].contains(word))
@@ -120,9 +120,9 @@ rows!(Right<Holder>);
 query! {
     /// The query of [`GET_CLAIM`].
     ClaimQuery {
-        /// The time to wait until the claim no longer waits, at most two minutes.
+        /// The maximum time to wait for the claim to leave the state `waiting`, up to two minutes.
         wait: Option<Duration>,
-        /// Wait for the end of the claim instead, which this session holds.
+        /// The session that holds the claim. If it is given, the request waits for the claim to end instead.
         held_by = "held-by": Option<String> as Id('s'),
     }
 }
@@ -138,11 +138,11 @@ query! {
 query! {
     /// The query of [`LIST`].
     RightsQuery {
-        /// Only rights of this kind.
+        /// Selects only primitives of this type.
         kind: Option<String> as Word(RightKind::WORDS),
-        /// The page begins after this item.
+        /// Returns the items after this one.
         after: Option<String>,
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
     }
 }
@@ -150,74 +150,75 @@ query! {
 paged!(RightsQuery);
 rows!(Rights<RightRow> in rights, next |page, limit| page.rights.get(limit - 1).map(|last| &*last.borrow().right));
 
-/// Claims a right for a session, for example with `POST /v1/locks/{name}`.
+/// A session's request for a lock or another coordination primitive, for example the body of `POST /v1/locks/{name}`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewClaim {
-    /// Id of the session, such as `s42`. The claim ends with it.
+    /// The id of the session, such as `s42`. The claim ends when the session ends.
     pub session: String,
-    /// Value that other clients see next to the holder.
+    /// The value that other clients see next to the holder.
     #[serde(default)]
     pub value: String,
-    /// Encoding of the value. Text needs none.
+    /// The encoding of `value`. It can be omitted for text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
-    /// True for readers of a lock.
+    /// True for a shared (read) lock.
     #[serde(default)]
     pub shared: bool,
-    /// Number of permits to acquire from a semaphore. The default is one.
+    /// The number of permits to acquire from a semaphore. The default is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// Number of all permits of a semaphore. A semaphore needs it.
+    /// The total number of permits of a semaphore. Required for a semaphore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
-    /// Number of clients that must wait at a barrier. A barrier needs it.
+    /// The number of clients that must arrive at a barrier before it opens. Required for a barrier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parties: Option<u32>,
-    /// Time to wait for the grant, in milliseconds. The default is not to wait.
+    /// The maximum time to wait for the grant, in milliseconds. By default, the request does not wait.
     #[serde(default)]
     pub wait_ms: u64,
-    /// Answers at once, and keeps the claim waiting. `GET …/claims/{claim}?wait=` returns the grant later.
+    /// Responds immediately, and leaves the claim waiting. Use `GET …/claims/{claim}?wait=` to receive the grant later.
     #[serde(default)]
     pub stay: bool,
 }
 
-/// A claim on a right, with its state.
+/// A claim on a coordination primitive, with its state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Claim {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Kind and name of the right, such as `lock stock`.
+    /// The type and name of the primitive, such as `lock stock`.
     pub right: String,
-    /// Id of the claim, such as `c42`.
+    /// The id of the claim, such as `c42`.
     pub claim: String,
-    /// Id of the session that made the claim. Only the answer to a new claim has it.
+    /// The id of the session that made the claim. Included only in the response to a new claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// State of the claim.
+    /// The state of the claim.
     pub state: ClaimState,
-    /// If held: the fence, a number that is greater than that of every earlier holder.
+    /// If the claim is held: its fencing token, which is greater than the token of every earlier holder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<u64>,
-    /// If held: true if the claim is the first of those that were granted together, as at a barrier.
+    /// If the claim is held: true if it is the first of several claims that were granted together, for example at a
+    /// barrier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leads: Option<bool>,
-    /// If an item of a queue is held: the id of the item.
+    /// If the claim holds a queue item: the id of the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub item: Option<u64>,
-    /// If an item of a queue is held: the item.
+    /// If the claim holds a queue item: the content of the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// Encoding of the item.
+    /// The encoding of the item.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
-    /// If settled: the outcome.
+    /// If the primitive is settled: its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// Encoding of the outcome.
+    /// The encoding of the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome_encoding: Option<Encoding>,
 }
@@ -239,48 +240,48 @@ impl Claim {
 words! {
     /// The state of a claim.
     ClaimState {
-        /// The claim waits for the right.
+        /// The claim is waiting to be granted.
         Waiting = "waiting",
-        /// The claim holds the right.
+        /// The claim holds the primitive.
         Held = "held",
-        /// The right was settled with an outcome, by this claim or another one.
+        /// The primitive was settled with an outcome, by this claim or another one.
         Settled = "settled",
         /// The claim was released, has ended with its session, or never existed.
         Gone = "gone",
     }
 }
 
-/// A right with a page of its holders.
+/// A lock or another coordination primitive, with a page of its holders.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "H: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Right<H = Holder> {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Kind and name of the right, such as `lock stock`.
+    /// The type and name of the primitive, such as `lock stock`.
     pub right: String,
-    /// Revision of the last change. Zero if the right is not in use.
+    /// The revision of the last change. Zero if the primitive is not in use.
     pub revision: u64,
-    /// The holders, in the order of their fences.
+    /// The holders, sorted by fencing token.
     pub holders: Vec<H>,
-    /// True if there are more holders. The next page begins after the last fence: `after_fence=`.
+    /// True if there are more holders. To get the next page, pass the last holder's `fence` as `after_fence`.
     pub more: bool,
-    /// Number of claims that wait.
+    /// The number of waiting claims.
     pub waiting: u64,
-    /// The first of these claims, in their order. Only if the request asks for them.
+    /// The first waiting claims, in order. Included only if the request has `waiters`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiters: Vec<Waiter>,
-    /// Number of items in a queue that no client holds.
+    /// The number of items in a queue that no client holds.
     pub items: u64,
-    /// If settled: the outcome.
+    /// If the primitive is settled: its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// Encoding of the outcome.
+    /// The encoding of the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome_encoding: Option<Encoding>,
 }
 
-/// A claim that waits for a right.
+/// A claim that is waiting for a coordination primitive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -289,7 +290,8 @@ pub struct Waiter {
     pub claim: String,
     /// The id of its session, such as `s42`.
     pub session: String,
-    /// The least time for which it has waited. The node that answers counts from the moment at which it saw the claim.
+    /// A lower bound of the time for which the claim has been waiting. The responding node counts from the moment at
+    /// which it first saw the claim.
     pub waited_ms: u64,
 }
 
@@ -301,30 +303,30 @@ impl<H> Right<H> {
     }
 }
 
-/// A holder of a right.
+/// A holder of a coordination primitive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Holder {
-    /// Id of the claim, such as `c42`.
+    /// The id of the claim, such as `c42`.
     pub claim: String,
-    /// Id of the session that made the claim.
+    /// The id of the session that made the claim.
     pub session: String,
-    /// The fence, a number that is greater than that of every earlier holder.
+    /// The fencing token, which is greater than the token of every earlier holder.
     pub fence: u64,
-    /// The first fence of the claims that were granted together with this one.
+    /// The lowest fencing token among the claims that were granted together with this claim.
     pub round: u64,
-    /// True for readers of a lock.
+    /// True for a shared (read) lock.
     pub shared: bool,
-    /// Number of permits of a semaphore that the claim holds.
+    /// The number of permits of a semaphore that the claim holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u32>,
-    /// Number of all permits of the semaphore.
+    /// The total number of permits of the semaphore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
-    /// Value that the holder has published.
+    /// The value that the holder has published.
     pub value: Option<String>,
-    /// Encoding of the value.
+    /// The encoding of the value.
     pub value_encoding: Option<Encoding>,
 }
 
@@ -336,117 +338,117 @@ impl Holder {
     }
 }
 
-/// The differences from an earlier state of a right: the event `changed` of `?watch=changes`.
+/// The changes to a primitive since an earlier state. This is the data of the `changed` event of `?watch=changes`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "H: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct RightChanges<H = Holder> {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Kind and name of the right, such as `lock stock`.
+    /// The type and name of the primitive, such as `lock stock`.
     pub right: String,
-    /// Revision of the last change. Zero if the right is not in use.
+    /// The revision of the last change. Zero if the primitive is not in use.
     pub revision: u64,
-    /// The new holders, in the order of their fences, which are greater than those of the other holders.
+    /// The new holders, sorted by fencing token. Their tokens are greater than the tokens of all other holders.
     pub joined: Vec<H>,
-    /// The holders that have published another value.
+    /// The holders that have published a new value.
     pub updated: Vec<H>,
     /// The former holders, with their last known values.
     pub left: Vec<H>,
-    /// Number of claims that wait.
+    /// The number of waiting claims.
     pub waiting: u64,
-    /// Number of items in a queue that no client holds.
+    /// The number of items in a queue that no client holds.
     pub items: u64,
-    /// If settled: the outcome.
+    /// If the primitive is settled: its outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// Encoding of the outcome.
+    /// The encoding of the outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome_encoding: Option<Encoding>,
 }
 
-/// A page of the rights that are in use, ordered by kind and name.
+/// A page of the coordination primitives that are in use, sorted by type and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Rights<T = RightRow> {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The rights.
+    /// The primitives.
     pub rights: Vec<T>,
 }
 
-/// A right in a list.
+/// A coordination primitive in a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RightRow {
-    /// Kind and name of the right, such as `lock stock`.
+    /// The type and name of the primitive, such as `lock stock`.
     pub right: String,
-    /// Kind of the right.
+    /// The type of the primitive.
     pub kind: RightKind,
-    /// Name of the right.
+    /// The name of the primitive.
     pub name: String,
-    /// Revision of the last change.
+    /// The revision of the last change.
     pub revision: u64,
-    /// Number of holders.
+    /// The number of holders.
     pub holders: u64,
-    /// Id of the session that has held the right for the longest time, if any holds it.
+    /// The id of the session that has held the primitive the longest, if it is held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// The fence of that session.
+    /// The fencing token of that session.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<u64>,
-    /// Number of claims that wait.
+    /// The number of waiting claims.
     pub waiting: u64,
-    /// Number of items in a queue that no client holds.
+    /// The number of items in a queue that no client holds.
     pub items: u64,
-    /// True if the right is settled.
+    /// True if the primitive is settled.
     pub settled: bool,
 }
 
 words! {
-    /// The kind of a right.
+    /// The type of a coordination primitive.
     RightKind {
-        /// One exclusive holder, or any number of shared ones.
+        /// A lock, which has one exclusive holder or any number of shared holders.
         Lock = "lock",
-        /// One leader, which can publish a value.
+        /// A leader election. It has one leader, which can publish a value.
         Election = "election",
-        /// Holders of a limited number of permits.
+        /// A semaphore, whose holders share a limited number of permits.
         Semaphore = "semaphore",
-        /// Any number of members, each with a value.
+        /// A group, which has any number of members, each with a value.
         Group = "group",
-        /// Waits until the required number of clients has claimed it, and then opens for all of them.
+        /// A barrier, which opens for all waiting clients when the required number of clients has claimed it.
         Barrier = "barrier",
-        /// One holder at a time, until one of them settles it with a final outcome.
+        /// A once, which has one holder at a time until a holder settles it with a final outcome.
         Once = "once",
-        /// One holder per item.
+        /// A queue, in which each item has at most one holder.
         Queue = "queue",
     }
 }
 
-/// A change of a right or counter.
+/// The result of changing a coordination primitive or a counter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Changed {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Kind and name of the right, such as `lock stock`. Missing if a counter was removed.
+    /// The type and name of the primitive, such as `lock stock`. Missing if a counter was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub right: Option<String>,
-    /// Revision of the change.
+    /// The revision of the change.
     pub revision: u64,
 }
 
-/// Adds an item to a queue: `POST /v1/queues/{name}/items`.
+/// The body of `POST /v1/queues/{name}/items`, which adds an item to a queue.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewItem {
     /// The item.
     pub value: String,
-    /// Encoding of the item. Text needs none.
+    /// The encoding of `value`. It can be omitted for text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
     /// Items with a higher priority come first. The default is zero.
@@ -454,14 +456,15 @@ pub struct NewItem {
     pub priority: i32,
 }
 
-/// Adds to a counter: `POST /v1/counters/{name}`.
+/// The body of `POST /v1/counters/{name}`, which adds to a counter.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Addition {
     /// The number to add. It may be negative.
     pub by: i64,
-    /// Adds nothing if this key was used within the last hour. The header `Idempotency-Key` does the same.
+    /// An idempotency key. If the same key was used within the last hour, nothing is added. You can also send the key
+    /// in the header `Idempotency-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once: Option<String>,
 }
@@ -471,13 +474,13 @@ pub struct Addition {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Counter {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Name of the counter.
+    /// The name of the counter.
     pub counter: String,
-    /// Value of the counter, after the addition if there was one.
+    /// The value of the counter, after the addition if there was one.
     pub value: i64,
-    /// Revision of the last addition. Zero if there was none.
+    /// The revision of the last addition. Zero if there was none.
     pub revision: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Requests and answers of the routes for sessions.
+//! Requests and responses of the routes for sessions.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,16 +22,16 @@ endpoints! {
     /// Renew a session.
     RENEW: Endpoint<Name, (), Session> = PUT "/v1/sessions/{id}", "renewSession", repeatable;
 
-    /// End a session, with its keys and claims.
+    /// End a session, which removes its keys and releases its claims.
     END: Endpoint<Name, (), EndedSession> = DELETE "/v1/sessions/{id}", "endSession";
 }
 
 query! {
     /// The query of [`LIST`].
     SessionsQuery {
-        /// The page begins after this item.
+        /// Returns the items after this one.
         after: Option<String> as Id('s'),
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
     }
 }
@@ -39,15 +39,16 @@ query! {
 paged!(SessionsQuery);
 rows!(Sessions<Session> in sessions, next |page, limit| page.sessions.get(limit - 1).map(|last| &*last.borrow().session));
 
-/// Opens a session: `POST /v1/sessions`.
+/// The body of `POST /v1/sessions`, which opens a session.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSession {
-    /// Time to live without a renewal, in milliseconds. The default survives a slow failover of the cluster.
+    /// The time to live without a renewal, in milliseconds. The default is long enough to survive a slow failover of
+    /// the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Name of the session in lists. The default is `http`.
+    /// The name of the session in lists. The default is `http`.
     #[serde(default)]
     pub label: String,
 }
@@ -57,15 +58,16 @@ pub struct NewSession {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OpenedSession {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Id of the session, such as `s42`.
+    /// The id of the session, such as `s42`.
     pub session: String,
-    /// Time to live without a renewal, in milliseconds.
+    /// The time to live without a renewal, in milliseconds.
     pub ttl_ms: u64,
-    /// Time for which the client may rely on the session, in milliseconds after it sent the request.
+    /// The time for which the client may rely on the session, in milliseconds from the moment at which it sent the
+    /// request.
     pub valid_for_ms: u64,
-    /// Id of the node that answered.
+    /// The id of the responding node.
     pub node: String,
 }
 
@@ -74,29 +76,30 @@ pub struct OpenedSession {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Session {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Id of the session, such as `s42`.
+    /// The id of the session, such as `s42`.
     pub session: String,
-    /// Purpose of the session.
+    /// The purpose of the session.
     pub kind: SessionKind,
-    /// Name of the session in lists.
+    /// The name of the session in lists.
     pub label: String,
-    /// Time to live without a renewal, in milliseconds.
+    /// The time to live without a renewal, in milliseconds.
     pub ttl_ms: u64,
-    /// The rest of this time, in milliseconds.
+    /// The remaining time to live, in milliseconds.
     pub left_ms: u64,
-    /// Id of the node that contains the client, or null if the client is a process of its own.
+    /// The id of the node in whose process the client runs, or null if the client is a separate process.
     pub host: Option<String>,
-    /// Name of that node.
+    /// The name of that node.
     pub host_label: Option<String>,
-    /// True if the session ends as soon as its node seems to be dead, before that is certain.
+    /// True if the session ends as soon as its node is suspected to be dead, without waiting until that is certain.
     pub fast_release: bool,
-    /// Number of keys that the session owns.
+    /// The number of keys that the session owns.
     pub keys: u32,
-    /// Number of its claims on rights, granted or waiting.
+    /// The number of the session's claims on coordination primitives, whether granted or waiting.
     pub claims: u32,
-    /// After a renewal: time for which the client may rely on the session, in milliseconds after it sent the request.
+    /// After a renewal: the time for which the client may rely on the session, in milliseconds from the moment at which
+    /// it sent the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_for_ms: Option<u64>,
 }
@@ -104,9 +107,9 @@ pub struct Session {
 words! {
     /// The purpose of a session.
     SessionKind {
-        /// The session owns keys and rights.
+        /// The session owns keys and holds coordination primitives.
         Owner = "owner",
-        /// The session numbers the requests of a node or a program, so that each is executed once.
+        /// The session numbers the requests of a node or a program, so that each request is executed only once.
         Requests = "requests",
     }
 }
@@ -116,7 +119,7 @@ words! {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Sessions<T = Session> {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The sessions.
     pub sessions: Vec<T>,
@@ -127,11 +130,11 @@ pub struct Sessions<T = Session> {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct EndedSession {
-    /// Name and version of the format.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Id of the session, such as `s42`.
+    /// The id of the session, such as `s42`.
     pub session: String,
-    /// State of the session.
+    /// The state of the session.
     pub state: SessionState,
 }
 

@@ -1,7 +1,8 @@
-//! Sets of shards: `/v1/shards`.
+//! Shard sets: `/v1/shards`.
 //!
 //! A client joins a set with a session, and then follows its membership with long polls. It starts work for each new
-//! fence. When a grant is revoked, it stops that work and releases the fence. It works only while its session is valid.
+//! grant, which has its own fencing token. When a grant is revoked, the client stops that work and releases the grant.
+//! The client works only while its session is valid.
 
 use std::time::Duration;
 
@@ -15,13 +16,13 @@ use crate::types::Schema;
 endpoints! {
     group "shards";
 
-    /// List the sets of shards that have members.
+    /// List the shard sets that have members.
     LIST: Endpoint<(), PageQuery, ShardSets> = GET "/v1/shards", "listShardSets";
 
     /// Read the members of a set and their shards, or wait for a change.
     GET: Endpoint<Name, ShardsQuery, ShardSet> = GET "/v1/shards/{name}", "getShardSet";
 
-    /// Make a session a member of a set.
+    /// Add a session to a shard set as a member.
     JOIN: Endpoint<(Name, Name), Body<NewShardMember>, ShardMembership> =
         PUT "/v1/shards/{name}/members/{session}", "joinShardSet", repeatable;
 
@@ -29,7 +30,7 @@ endpoints! {
     GET_MEMBER: Endpoint<(Name, Name), ShardsQuery, ShardMembership> =
         GET "/v1/shards/{name}/members/{session}", "getShardMembership";
 
-    /// Release all shards of a member that has stopped its work, and remove it.
+    /// Remove a member that has stopped its work, and release all its shards.
     LEAVE: Endpoint<(Name, Name), (), ShardMembership> =
         DELETE "/v1/shards/{name}/members/{session}", "leaveShardSet", repeatable;
 
@@ -37,7 +38,7 @@ endpoints! {
     RELEASE: Endpoint<(Name, Name), Body<ReleaseShards>, ShardMembership> =
         POST "/v1/shards/{name}/members/{session}/release", "releaseShards", repeatable;
 
-    /// Revoke all shards of a member, which leaves when it has released them.
+    /// Drain a member by revoking all its shards. The member leaves the set when it has released them.
     DRAIN: Endpoint<(Name, Name), (), ShardMembership> =
         POST "/v1/shards/{name}/members/{session}/drain", "drainShardMember", repeatable;
 }
@@ -45,33 +46,34 @@ endpoints! {
 query! {
     /// The query of [`GET`] and [`GET_MEMBER`].
     ShardsQuery {
-        /// With `wait`: the answer comes when its `revision` differs from this one.
+        /// With `wait`: responds as soon as `revision` differs from this value.
         after: Option<Revision>,
-        /// The time to wait for a change, at most two minutes. Then the answer is the present state.
+        /// The maximum time to wait for a change, up to two minutes. If nothing changes, the response contains the
+        /// current state.
         wait: Option<Duration>,
     }
 }
 
 rows!(ShardSets<ShardSetRow> in sets, next |page, _| page.next.as_deref());
 
-/// Joins a set: `PUT /v1/shards/{name}/members/{session}`.
+/// The body of `PUT /v1/shards/{name}/members/{session}`, which joins a shard set.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewShardMember {
     /// The number of shards, 1 to 4,096. All members must give the same number.
     pub count: u32,
-    /// A text that other clients see next to the member, for example its address. At most 256 bytes.
+    /// A string that other clients see next to the member, for example its address. At most 256 bytes.
     #[serde(default)]
     pub value: String,
 }
 
-/// Releases shards: `POST /v1/shards/{name}/members/{session}/release`.
+/// The body of `POST /v1/shards/{name}/members/{session}/release`, which releases shards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReleaseShards {
-    /// The fences of the grants. A fence that the member does not hold is ignored.
+    /// The fencing tokens of the grants to release. A token that the member does not hold is ignored.
     pub fences: Vec<u64>,
 }
 
@@ -80,7 +82,7 @@ pub struct ReleaseShards {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ShardMembership {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the set.
     pub name: String,
@@ -88,7 +90,7 @@ pub struct ShardMembership {
     pub session: String,
     /// False if the session has left the set, has ended or has never joined.
     pub is_member: bool,
-    /// The revision of the last change of the grants. Zero if the session is no member.
+    /// The revision at which the grants last changed. Zero if the session is not a member.
     pub revision: u64,
     /// The grants, oldest first.
     pub grants: Vec<ShardGrant>,
@@ -101,18 +103,19 @@ pub struct ShardMembership {
 pub struct ShardGrant {
     /// The number of the shard, counted from zero.
     pub shard: u32,
-    /// The fence, which is greater than that of every earlier holder. A transaction checks it with the right `group NAME`.
+    /// The fencing token, which is greater than the token of every earlier holder. To check it in a transaction, use a
+    /// condition whose `held` is `group NAME`.
     pub fence: u64,
     /// True if the member must stop its work and release the shard. It holds the shard until then.
     pub is_revoked: bool,
 }
 
-/// A set of shards with its members.
+/// A shard set with its members.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ShardSet {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the set.
     pub name: String,
@@ -124,35 +127,35 @@ pub struct ShardSet {
     pub members: Vec<ShardMember>,
 }
 
-/// A member of a set of shards.
+/// A member of a shard set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ShardMember {
     /// The id of its session, such as `s42`.
     pub session: String,
-    /// The text that the member has published.
+    /// The value that the member has published.
     pub value: String,
-    /// True if the member gets no more shards.
+    /// True if the member is draining, so that it gets no more shards.
     pub is_draining: bool,
     /// The grants, oldest first.
     pub grants: Vec<ShardGrant>,
 }
 
-/// One page of the sets of shards, in the order of their names.
+/// One page of the shard sets, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct ShardSets<T = ShardSetRow> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The sets.
     pub sets: Vec<T>,
-    /// The value of `after` for the next page, if there may be one.
+    /// The value of `after` for the next page, if there may be more items.
     pub next: Option<String>,
 }
 
-/// A set of shards in a list.
+/// A shard set in a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -165,7 +168,7 @@ pub struct ShardSetRow {
     pub members: u32,
     /// The number of shards that have a holder.
     pub held: u32,
-    /// The number of those that are revoked, and not released yet.
+    /// The number of held shards that have been revoked but not released yet.
     pub revoked: u32,
 }
 

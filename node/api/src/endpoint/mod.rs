@@ -1,4 +1,4 @@
-//! Endpoints: each method of each path is declared once, beside the types of its request and its answer.
+//! Endpoints: each method of each path is declared once, beside the types of its request and its response.
 //!
 //! The router and the access check of a node, `/openapi.json` and the client all read this declaration:
 //!
@@ -66,9 +66,9 @@ macro_rules! endpoints {
 
 /// One method of one path.
 ///
-/// * `P` is the parameters of the path: `()`, one or two [`Name`]s, or a right with or without a claim.
+/// * `P` is the parameters of the path: `()`, one or two [`Name`]s, or a primitive with or without a claim.
 /// * `I` is the rest of the request: `()`, a query struct, a [`Body`] or an [`Upload`].
-/// * `A` is the answer: a type of JSON, or [`Raw`](crate::client::Raw).
+/// * `A` is the response: a type of JSON, or [`Raw`](crate::client::Raw).
 pub struct Endpoint<P, I, A> {
     /// The part of the declaration that has no types.
     pub route: Route,
@@ -80,8 +80,9 @@ impl<P, I, A> Endpoint<P, I, A> {
         Self { route: Route::new(method, path), types: PhantomData }
     }
 
-    /// Lets a client send a write again after a lost answer, because a second one does no harm. Reads are always
-    /// repeatable. A write that is repeatable only with a once key is marked by its caller: [`Request::repeatable`].
+    /// Lets a client send a write again after a lost response, because a second one does no harm. Reads are always
+    /// repeatable. A write that is repeatable only with an idempotency key is marked by its caller:
+    /// [`Request::repeatable`].
     pub(crate) const fn repeatable(mut self) -> Self {
         self.route.is_repeatable = true;
         self
@@ -93,13 +94,13 @@ impl<P, I, A> Endpoint<P, I, A> {
         self
     }
 
-    /// Lets clients without a token read this part of the page for browsers.
+    /// Lets clients without a token read this part of the web UI.
     pub(crate) const fn page(mut self) -> Self {
         self.route.audience = Audience::Readers;
         self
     }
 
-    /// Lets browsers without a token read the path, because it sends them to the page.
+    /// Lets browsers without a token read the path, because it redirects them to the web UI.
     pub(crate) const fn leads_to_page(mut self) -> Self {
         self.route.audience = Audience::Browsers;
         self
@@ -111,12 +112,12 @@ impl<P, I, A> Endpoint<P, I, A> {
         self
     }
 
-    /// Returns the endpoint with the answer that some of its parameters choose.
+    /// Returns the endpoint with the response that some of its parameters choose.
     pub(crate) const fn answering<B>(self) -> Endpoint<P, I, B> {
         Endpoint { route: self.route, types: PhantomData }
     }
 
-    /// Returns the endpoint for a caller that also needs the answer as the node sent it.
+    /// Returns the endpoint for a caller that also needs the response as the node sent it.
     #[must_use]
     pub const fn document(self) -> Endpoint<P, I, Document<A>> {
         self.answering()

@@ -11,7 +11,7 @@ pub type Name = String;
 
 /// The parameters of a path, as a handler gets them.
 pub trait PathParameters: Sized {
-    /// Takes the decoded parameters in their order. `kind` is the kind of right that `{kinds}` stands for. Returns
+    /// Takes the decoded parameters in their order. `kind` is the type of primitive that `{kinds}` stands for. Returns
     /// `None` if the path lacks a parameter.
     fn read(kind: Option<RightKind>, values: &mut dyn Iterator<Item = &str>) -> Option<Self>;
 }
@@ -71,7 +71,7 @@ impl Fills<RightId> for &RightId {
     }
 }
 
-/// A right and the id of a claim.
+/// A coordination primitive and the id of a claim.
 impl PathParameters for (RightId, Name) {
     fn read(kind: Option<RightKind>, values: &mut dyn Iterator<Item = &str>) -> Option<Self> {
         Some((RightId::read(kind, values)?, Name::read(kind, values)?))
@@ -97,7 +97,7 @@ pub fn word_of(kind: RightKind) -> &'static str {
     KINDS.into_iter().find(|(_, known)| *known == kind).map_or("locks", |(word, _)| word)
 }
 
-/// The first path segment of each kind of right.
+/// The first path segment of each type of primitive.
 pub const KINDS: [(&str, RightKind); 7] = [
     ("locks", RightKind::Lock),
     ("elections", RightKind::Election),

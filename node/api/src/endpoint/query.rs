@@ -13,7 +13,7 @@ use crate::request::Request;
 /// Declares a query struct. The comment of a field describes its parameter in `/openapi.json`.
 ///
 /// * `field = "name"` gives a parameter another name than its field.
-/// * `as Form` describes a text more exactly.
+/// * `as Form` describes a string more exactly.
 /// * `ignores` names the parameters that have no meaning beside the others. Their values may be invalid.
 macro_rules! query {
     (

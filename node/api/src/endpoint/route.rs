@@ -10,8 +10,8 @@ use super::path::{ALL_KINDS, KINDS};
 pub struct Route {
     /// The method.
     pub method: &'static Method,
-    /// The path, with its parameters in braces. `{*key}` may contain slashes, and `{kinds}` stands for each kind of
-    /// right.
+    /// The path, with its parameters in braces. `{*key}` may contain slashes, and `{kinds}` stands for each type of
+    /// primitive.
     pub path: &'static str,
     pub(super) is_repeatable: bool,
     pub(super) audience: Audience,
@@ -25,9 +25,9 @@ pub struct Route {
 pub(super) enum Audience {
     /// Clients with a token.
     Holders,
-    /// All clients. One that uses a wrong method is told so.
+    /// All clients. A client that uses the wrong method receives an error that says so.
     Everyone,
-    /// All clients that only read. One that asks for an unknown file is told so.
+    /// All clients that only read. A client that requests an unknown file receives an error that says so.
     Readers,
     /// Clients with a token, and browsers that only read.
     Browsers,
@@ -45,7 +45,7 @@ impl Route {
         }
     }
 
-    /// Returns the paths of the route: one for each kind of right if it has `{kinds}`, and otherwise its own.
+    /// Returns the paths of the route: one for each type of primitive if it has `{kinds}`, and otherwise its own.
     #[must_use]
     pub fn paths(&self) -> Vec<(String, Option<RightKind>)> {
         if !self.path.contains(ALL_KINDS) {

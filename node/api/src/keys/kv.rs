@@ -13,19 +13,19 @@ endpoints! {
 
     /// List or watch keys.
     LIST: Endpoint<(), KeysQuery, Keys> = GET "/v1/kv", "listKeys" {
-        .status(200, "A page of keys, in the order of their names.")
+        .status(200, "A page of keys, sorted by name.")
         .with(watchable)
     };
 
-    /// Read a key, or watch the keys that begin with it.
+    /// Read a key, or watch all keys that have it as a prefix.
     GET: Endpoint<Name, KeyQuery, Raw> = GET "/v1/kv/{*key}", "getKey" {
         .header("If-Match", "The revision that the key must have.")
-        .header("If-None-Match", "A revision that the client has already.")
+        .header("If-None-Match", "The revision that the client already has.")
         .order(&["history", "watch", "from", "snapshot", "wait"])
-        .other(200, "application/octet-stream", "The value. `X-Revision` and `ETag` are its revision.")
+        .other(200, "application/octet-stream", "The value. `X-Revision` and `ETag` contain its revision.")
         .answer::<Key>(200, "With `Accept: application/json`: the key.")
         .answer::<KeyHistory>(200, "With `history`: at most 20 changes.")
-        .empty(304, "The key has the revision of `If-None-Match`.")
+        .empty(304, "The key is still at the revision in `If-None-Match`.")
         .with(watchable)
     };
 
@@ -34,7 +34,7 @@ endpoints! {
         .header("If-Match", "The revision that the key must have, or `*` if it must exist.")
         .header("If-None-Match", "`*` if the key must not exist.")
         .bytes("The value, at most 1 MiB.")
-        .status(201, "The key is new.")
+        .status(201, "The key was created.")
         .status(200, "The value was replaced.")
     };
 
@@ -43,7 +43,7 @@ endpoints! {
         .header("If-Match", "The revision that the key must have.")
     };
 
-    /// Read and write several keys in one step.
+    /// Read and write several keys in one atomic transaction.
     TRANSACT: Endpoint<(), Body<Transaction>, TransactionAnswer> = POST "/v1/txn", "runTransaction";
 }
 
@@ -53,7 +53,7 @@ pub const CHANGES: Endpoint<(), KeysQuery, KeyChanges> = LIST.answering();
 #[cfg(test)]
 fn watchable(operation: &mut crate::openapi::Operation<'_>) {
     operation
-        .header_after("from", "Last-Event-ID", "With `watch`: the same as `from`, and it has precedence.")
+        .header_after("from", "Last-Event-ID", "With `watch`: the same as `from`. It takes precedence.")
         .answer::<KeyChanges>(200, "With `watch` and `wait`: the next changes.")
         .events(
             "With `watch`: the events `snapshot` and `put` (`Key`), `delete` (`KeyChange`), `snapshot-end`, `progress` \
@@ -65,21 +65,21 @@ fn watchable(operation: &mut crate::openapi::Operation<'_>) {
 query! {
     /// The query of [`LIST`].
     KeysQuery {
-        /// Only keys that begin with this text.
+        /// Selects only keys that begin with this string.
         prefix: Option<String>,
-        /// The page begins after this item.
+        /// Returns the items after this one.
         after: Option<String>,
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
-        /// Without the values.
+        /// Omits the values.
         keys_only: bool,
-        /// Changes instead of values.
+        /// Watches for changes instead of returning the current values.
         watch: bool,
-        /// With `watch`: the revision after which to begin.
+        /// With `watch`: returns the changes after this revision.
         from: Option<u64>,
-        /// With `watch`: the present keys come first.
+        /// With `watch`: sends the existing keys first.
         snapshot: bool,
-        /// With `watch`: one answer instead of a stream, after at most this time.
+        /// With `watch`: returns a single response instead of a stream, and waits at most this long for changes.
         wait: Option<Duration>,
     }
     ignores |query| if query.watch { &["limit"] } else { &["from", "wait"] }
@@ -92,15 +92,15 @@ rows!(KeyChanges<KeyChange>);
 query! {
     /// The query of [`GET`].
     KeyQuery {
-        /// Changes instead of values.
+        /// Watches for changes instead of returning the current values.
         watch: bool,
-        /// With `watch`: the revision after which to begin.
+        /// With `watch`: returns the changes after this revision.
         from: Option<u64>,
-        /// With `watch`: the present keys come first.
+        /// With `watch`: sends the existing keys first.
         snapshot: bool,
-        /// With `watch`: one answer instead of a stream, after at most this time.
+        /// With `watch`: returns a single response instead of a stream, and waits at most this long for changes.
         wait: Option<Duration>,
-        /// The last changes of the key, as far as the node remembers them.
+        /// Returns the most recent changes of the key, as far as the node still has them.
         history: bool,
     }
     ignores |query| if query.watch { &[] } else { &["from", "wait"] }
@@ -109,11 +109,11 @@ query! {
 query! {
     /// The query of [`PUT`].
     PutQuery {
-        /// The key ends with this session.
+        /// Ties the key to this session. The key is removed when the session ends.
         session: Option<String> as Id('s'),
-        /// The key ends after this time.
+        /// The time to live. The key is removed after this time.
         ttl: Option<Duration>,
-        /// A growing number is appended to the key, so the key is always new.
+        /// Appends an increasing sequence number to the key, so that a new key is always created.
         seq: bool,
     }
 }
@@ -123,7 +123,7 @@ query! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Key {
-    /// The name and version of the document. Absent in lists and events.
+    /// The name and version of the response format. Absent in lists and events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<Schema>,
     /// The key.
@@ -146,12 +146,12 @@ pub struct Key {
     pub expires_ms: Option<u64>,
 }
 
-/// A page of keys, in their order.
+/// A page of keys, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Keys<T = Key> {
-    /// The name and version of the document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The keys.
     pub keys: Vec<T>,
@@ -161,12 +161,12 @@ pub struct Keys<T = Key> {
     pub revision: u64,
 }
 
-/// The answer to a write or a deletion of a key.
+/// The response to a write or a deletion of a key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WrittenKey {
-    /// The name and version of the document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The key. With `seq`, it ends with the revision.
     pub key: String,
@@ -181,7 +181,7 @@ pub struct WrittenKey {
 pub struct KeyChange {
     /// The key.
     pub key: String,
-    /// The revision of the change. Changes with the same revision happened in one step.
+    /// The revision of the change. Changes with the same revision happened atomically.
     pub revision: u64,
     /// The reason why the key was removed. Absent if it was written.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,14 +215,14 @@ words! {
     }
 }
 
-/// The changes of the watched keys after a revision, in their order.
+/// The changes to the watched keys after a revision, in order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct KeyChanges<T = KeyChange> {
-    /// The name and version of the document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The changes. Empty if there were none until the wait expired.
+    /// The changes. Empty if none occurred before the wait expired.
     pub changes: Vec<T>,
     /// The revision for `from` in the next request.
     pub next: u64,
@@ -237,21 +237,21 @@ pub struct WatchedRevision {
     pub revision: u64,
 }
 
-/// A request to read and write several keys in one step.
+/// A request to read and write several keys atomically.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Transaction {
     /// The conditions.
     pub when: Vec<TransactionCondition>,
-    /// The steps if all conditions hold.
+    /// The steps to execute if all conditions hold.
     pub then: Vec<TransactionStep>,
-    /// The steps if a condition does not hold.
+    /// The steps to execute if any condition does not hold.
     pub or_else: Vec<TransactionStep>,
 }
 
-/// A condition of a transaction: `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`
-/// and `value`.
+/// A condition of a transaction. It has one of three forms: `session` alone, `held` with `fence`, or `key` with one of
+/// `revision`, `absent`, `present` and `value`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -272,13 +272,14 @@ pub struct TransactionCondition {
     /// The encoding of `value`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
-    /// The session that must not have ended.
+    /// A session that must still be alive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
-    /// The right that must be held, as in the field `right` of a claim, for example `lock stock`.
+    /// A coordination primitive that must be held, written as in the field `right` of a claim, for example
+    /// `lock stock`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
-    /// The fence of the grant of `held`.
+    /// The fencing token with which `held` must be held.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<u64>,
 }
@@ -318,16 +319,17 @@ pub struct TransactionStep {
     pub seq: bool,
 }
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct TransactionAnswer<T = Option<StepResult>> {
-    /// The name and version of the document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// True if all conditions held, so the steps in `then` were carried out. Otherwise those in `or_else` were.
+    /// True if all conditions held, so that the steps in `then` were executed. Otherwise the steps in `or_else` were
+    /// executed.
     pub held: bool,
-    /// The revision of all writes. If nothing was written, the newest revision.
+    /// The revision of all writes in the transaction. If nothing was written, this is the current revision.
     pub revision: u64,
     /// The result of each step. It is `null` if a key to read does not exist.
     pub results: Vec<T>,
@@ -364,14 +366,14 @@ pub struct StepResult {
     pub expires_ms: Option<u64>,
 }
 
-/// The recent changes of one key, as far as the asked node remembers them.
+/// The recent changes of one key, as far as the responding node still has them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct KeyHistory {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The changes, newest first. The first one is the write of the present value.
+    /// The changes, newest first. The first change is the write of the current value.
     pub changes: Vec<KeyChange>,
     /// True if there may have been earlier changes.
     pub is_cut: bool,

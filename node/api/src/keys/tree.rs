@@ -1,7 +1,8 @@
-//! Requests and answers of the routes for keys as a tree.
+//! Requests and responses of the routes for keys as a tree.
 //!
-//! A rule of an access list is a text as in `zkCli.sh`: `world:anyone:r`, `digest:USER:HASH:cdrwa`,
-//! `ip:10.0.0.0/8:rw`, `sasl:kafka:cdrwa` or `x509:CN=kafka:r`. The letters stand for create, delete, read, write and admin.
+//! A rule of an access list is a string as in `zkCli.sh`: `world:anyone:r`, `digest:USER:HASH:cdrwa`,
+//! `ip:10.0.0.0/8:rw`, `sasl:kafka:cdrwa` or `x509:CN=kafka:r`. The letters stand for create, delete, read, write and
+//! admin.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,13 +12,13 @@ use crate::types::{Encoding, Schema};
 endpoints! {
     group "tree";
 
-    /// Read a key with its history and its children.
+    /// Read a key with its metadata and its children.
     READ: Endpoint<(), TreeQuery, TreePath> = GET "/v1/tree", "readPath";
 
-    /// Execute steps in order, all or none; an error names the step.
+    /// Execute steps in order as one atomic transaction. An error identifies the step that failed.
     CHANGE: Endpoint<(), Body<TreeTransaction>, TreeAnswer> = POST "/v1/tree", "changeTree";
 
-    /// Store keys of another system with their history.
+    /// Import keys from another system, with their metadata.
     IMPORT: Endpoint<(), Body<TreeImport>, TreeImported> = POST "/v1/tree:import", "importTree", repeatable;
 }
 
@@ -26,23 +27,24 @@ query! {
     TreeQuery {
         /// The key. The default is the root.
         key: Option<String>,
-        /// The `next` of the previous page of children.
+        /// The value of `next` from the previous page of children.
         after: Option<String>,
-        /// No access list applies. This needs the role `admin`.
+        /// Bypasses the access lists. This needs the role `admin`.
         admin: bool,
     }
 }
 
-/// A path with a page of its children: `GET /v1/tree`.
+/// The response to `GET /v1/tree`: a path with a page of its children.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TreePath {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The key with its value and its history.
+    /// The key with its value and metadata.
     pub path: TreeKey,
-    /// The revision that created the key. Zero for a folder, which exists only because keys lie below it.
+    /// The revision that created the key. Zero for an implicit directory, which exists only because there are keys
+    /// below it.
     pub created: u64,
     /// The revision that last set its value.
     pub revision: u64,
@@ -57,47 +59,47 @@ pub struct TreePath {
     pub next: Option<String>,
 }
 
-/// A key with its value and its history.
+/// A key with its value and metadata, such as versions and timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TreeKey {
     /// The key. The root is empty.
     pub key: String,
-    /// The value. Absent if the key has none, which differs from an empty one.
+    /// The value. Absent if the key has no value, which is different from an empty value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
     /// The encoding of `value`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
-    /// The access list, with rules like `world:anyone:r`. A read has it only if the caller may set it.
+    /// The access list, with rules like `world:anyone:r`. A read includes it only if the caller is allowed to set it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<Vec<String>>,
-    /// True if the key is removed some seconds after its last child.
+    /// True for a container: a key that is removed a few seconds after its last child is removed.
     pub container: bool,
-    /// The time without children and without a write after which the key is removed.
+    /// The idle timeout. The key is removed when it has had no children and no write for this long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_ms: Option<u64>,
     /// The number of times that the value was set after the creation.
     pub version: u32,
     /// The number of times that the access list was set after the creation.
     pub access_version: u32,
-    /// The number of children that were ever created. The next numbered child gets it.
+    /// The number of children that were ever created. The next numbered child gets this number.
     pub children_created: u64,
-    /// The date of the creation, in milliseconds since 1970. Zero if it is not known.
+    /// The time of creation, in milliseconds since 1970. Zero if it is not known.
     pub created_unix_ms: u64,
-    /// The date at which the value was last set.
+    /// The time at which the value was last set.
     pub modified_unix_ms: u64,
 }
 
-/// Executes steps in order, all or none: `POST /v1/tree`.
+/// The body of `POST /v1/tree`: steps that are executed in order, as one atomic transaction.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TreeTransaction {
     /// The steps.
     pub steps: Vec<TreeTransactionStep>,
-    /// True if no access list applies. This needs the role `admin`.
+    /// True to bypass the access lists. This needs the role `admin`.
     #[serde(default)]
     pub admin: bool,
 }
@@ -117,7 +119,7 @@ pub struct TreeTransactionStep {
     pub delete: Option<String>,
     /// The key that must exist.
     pub check: Option<String>,
-    /// The version that the key must have; with `set_access`, that of its access list.
+    /// The version that the key must have. With `set_access`, this is the version of its access list.
     pub version: Option<u32>,
     /// With `create` and `set`: the value.
     pub value: Option<String>,
@@ -125,13 +127,13 @@ pub struct TreeTransactionStep {
     pub value_encoding: Option<Encoding>,
     /// With `create` and `set_access`: rules like `world:anyone:r`. By default, a new key allows everything to anyone.
     pub access: Option<Vec<String>>,
-    /// With `create`: ten digits are appended to the key.
+    /// With `create`: appends a sequence number of ten digits to the key.
     pub numbered: bool,
     /// With `create`: the session that owns the key.
     pub session: Option<String>,
-    /// With `create`: the key is removed some seconds after its last child.
+    /// With `create`: makes the key a container, which is removed a few seconds after its last child is removed.
     pub container: bool,
-    /// With `create`: the time without children and without a write after which the key is removed.
+    /// With `create`: the idle timeout. The key is removed when it has had no children and no write for this long.
     pub idle_ms: Option<u64>,
 }
 
@@ -140,7 +142,7 @@ pub struct TreeTransactionStep {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TreeAnswer {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// One result for each step.
     pub results: Vec<TreeStepResult>,
@@ -158,19 +160,19 @@ pub struct TreeStepResult {
     pub version: Option<u32>,
 }
 
-/// Stores keys of another system with their history, all or none: `POST /v1/tree:import`.
+/// The body of `POST /v1/tree:import`: keys from another system with their metadata, which are stored atomically.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TreeImport {
-    /// The keys, children before their parent. They replace keys with the same names.
+    /// The keys, with children listed before their parent. They replace existing keys with the same names.
     pub keys: Vec<ImportedTreeKey>,
     /// The revisions of the cluster continue above this number.
     #[serde(default)]
     pub above: u64,
 }
 
-/// One key of an import. Its fields mean the same as in the answer to a read.
+/// One key of an import. Its fields have the same meaning as in the response to a read.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -194,23 +196,23 @@ pub struct ImportedTreeKey {
     /// The version of the access list.
     #[serde(default)]
     pub access_version: u32,
-    /// The number of the next numbered child. It never falls.
+    /// The number of the next numbered child. It never decreases.
     #[serde(default)]
     pub children_created: u64,
-    /// The date of the creation.
+    /// The time of creation.
     #[serde(default)]
     pub created_unix_ms: u64,
-    /// The date of the last write.
+    /// The time of the last write.
     #[serde(default)]
     pub modified_unix_ms: u64,
 }
 
-/// The answer to an import.
+/// The response to an import.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TreeImported {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The revision of all keys of the request.
     pub revision: u64,

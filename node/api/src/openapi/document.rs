@@ -43,7 +43,7 @@ impl Document {
     fn new() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|all| all.definitions_path = "/components/schemas".into());
         let settings = settings.with_transform(RecursiveTransform(with_known_format));
-        // The defaults of answers are only for clients that read the answer of an older node.
+        // The defaults in responses are only for clients that read the response of an older node.
         let without_default = RecursiveTransform(|schema: &mut Schema| drop(schema.remove("default")));
         Self {
             paths: json!({}),
@@ -110,13 +110,13 @@ fn problem_statuses() -> BTreeMap<u16, Vec<Code>> {
 fn problem() -> Value {
     let field = |kind: Value, about: &str| json!({"type": kind, "description": about});
     let properties = json!({
-        "type": field(json!("string"), "The code as a URI."),
-        "title": field(json!("string"), "The code in words."),
+        "type": field(json!("string"), "The error code as a URI."),
+        "title": field(json!("string"), "A short description of the error code."),
         "status": field(json!("integer"), "The HTTP status."),
-        "detail": field(json!("string"), "The message for people."),
-        "code": {"type": "string", "enum": CODES.map(Code::as_str).to_vec(), "description": "The kind of error, for programs."},
-        "causes": {"type": "array", "items": {"type": "string"}, "description": "Details of the message."},
-        "hint": field(json!(["string", "null"]), "A remedy."),
+        "detail": field(json!("string"), "The human-readable error message."),
+        "code": {"type": "string", "enum": CODES.map(Code::as_str).to_vec(), "description": "The machine-readable error code."},
+        "causes": {"type": "array", "items": {"type": "string"}, "description": "The causes of the error."},
+        "hint": field(json!(["string", "null"]), "A suggestion for how to fix the problem."),
         "retryable": field(json!("boolean"), "True if the request was not executed, and may succeed later."),
         "maybe_applied": field(json!("boolean"), "True if the request may have been executed. The status is then 504."),
         "master": field(json!(["string", "null"]), "The master, if the node knows one."),
@@ -125,15 +125,16 @@ fn problem() -> Value {
     json!({"description": "An error (RFC 9457).", "type": "object", "required": required, "properties": properties})
 }
 
-const ABOUT: &str = "Any node answers, and forwards the requests that need the master. A request with an unknown field \
-    or parameter is refused. Answers of later releases may have further fields, and further words in their enums. \
-    Bytes are stored and returned unchanged; in JSON, a field such as `value_encoding` says if they are text or base64.";
+const ABOUT: &str = "Any node accepts requests, and forwards them to the master if necessary. A request with an \
+    unknown field or parameter is rejected. Later releases may add fields to responses, and values to enums. \
+    Bytes are stored and returned unchanged. In JSON, a field such as `value_encoding` shows whether they are \
+    encoded as text or base64.";
 
 const TIMEOUT: &str =
-    "The time limit of the request in milliseconds, without its wait: 5,000 by default, at most 60,000.";
+    "The time limit of the request in milliseconds, excluding any `wait`: 5,000 by default, at most 60,000.";
 
-const STALE: &str = "The asked node answers from its own state, even without a quorum. The answer has the header \
+const STALE: &str = "Reads from the local state of the node, even without a quorum. The response has the header \
     `X-Stale` and the field `stale`.";
 
 const TOKEN: &str =
-    "A token of `tenure token new`. A node needs one beyond loopback, and with `tenure node --require-token`.";
+    "A token from `tenure token new`. Required beyond loopback, and if the node runs with `--require-token`.";

@@ -14,9 +14,9 @@ use crate::request::Raw;
 pub(crate) struct Operation<'a> {
     json: Value,
     parameters: Vec<Value>,
-    /// The kind of right that `{kinds}` stands for.
+    /// The type of primitive that `{kinds}` stands for.
     kind: Option<RightKind>,
-    /// Returns the schema of the declared answer.
+    /// Returns the schema of the declared response.
     answer: fn(&mut SchemaGenerator) -> Schema,
     requests: &'a mut SchemaGenerator,
     answers: &'a mut SchemaGenerator,
@@ -43,7 +43,7 @@ impl<'a> Operation<'a> {
         Self { json, parameters, kind, answer: Raw::json_schema, requests, answers }
     }
 
-    /// Returns the description. If no answer was added, it has the declared one with the status 200.
+    /// Returns the description. If no response was added, it has the declared response with the status 200.
     pub(super) fn finish(mut self) -> Value {
         if self.json.get("responses").is_none() {
             self.status(200, "Success.");
@@ -52,7 +52,7 @@ impl<'a> Operation<'a> {
         self.json
     }
 
-    /// Adds the names, the input and the answer of the declaration.
+    /// Adds the names, the input and the response of the declaration.
     pub(crate) fn of<I: Described, A: JsonSchema>(&mut self, group: &str, id: &str, summary: &str) -> &mut Self {
         self.json["tags"] = json!([self.for_kind(group)]);
         self.json["operationId"] = self.for_kind(id).into();
@@ -111,19 +111,20 @@ impl<'a> Operation<'a> {
         self
     }
 
-    /// Adds the declared answer with this status.
+    /// Adds the declared response with this status.
     pub(crate) fn status(&mut self, status: u16, about: &str) -> &mut Self {
         let schema = (self.answer)(self.answers);
         self.json_answer(status, about, schema.into())
     }
 
-    /// Adds another answer in JSON. A status can have several, of which the parameters choose one.
+    /// Adds another response in JSON. A status can have several, of which the parameters choose one.
     pub(crate) fn answer<T: JsonSchema>(&mut self, status: u16, about: &str) -> &mut Self {
         let schema = self.answers.subschema_for::<T>();
         self.json_answer(status, about, schema.into())
     }
 
-    /// Adds an answer that has no type of its own. It gets a schema, because generated clients drop an answer without one.
+    /// Adds a response that has no type of its own. It gets a schema, because generated clients drop a response without
+    /// one.
     pub(crate) fn other(&mut self, status: u16, media_type: &str, about: &str) -> &mut Self {
         let schema = match media_type {
             JSON => json!({"type": "object"}),
@@ -134,13 +135,13 @@ impl<'a> Operation<'a> {
         self
     }
 
-    /// Adds an answer of server-sent events.
+    /// Adds a response of server-sent events.
     pub(crate) fn events(&mut self, about: &str) -> &mut Self {
         self.response(200, about)["content"]["text/event-stream"] = json!({});
         self
     }
 
-    /// Adds an answer without a body.
+    /// Adds a response without a body.
     pub(crate) fn empty(&mut self, status: u16, about: &str) -> &mut Self {
         self.response(status, about);
         self
@@ -165,7 +166,7 @@ impl<'a> Operation<'a> {
         self
     }
 
-    /// Replaces `{kinds}`, `{kind}` and `{Kind}` in a text about all kinds of right.
+    /// Replaces `{kinds}`, `{kind}` and `{Kind}` in a string about all types of primitive.
     fn for_kind(&self, text: &str) -> String {
         let Some(kind) = self.kind else { return text.to_owned() };
         let name = kind.to_string();
@@ -281,16 +282,16 @@ fn path_parameter(path: &str, name: &str) -> Value {
     let (form, about) = match (name, path.split('/').nth(2)) {
         ("id", Some("tasks")) => (Form::Id('t'), "The id of the task."),
         ("id", Some("sessions")) => (Form::Id('s'), "The id of the session."),
-        ("id", Some("workers")) => (Form::Text, "The id that the worker got when it registered."),
+        ("id", Some("workers")) => (Form::Text, "The id that the worker received when it registered."),
         ("id", _) => (Form::Text, "The id."),
         ("name", Some("tasks")) => (Form::Text, "The name of the signal. A slash in it is written as `%2F`."),
         ("claim", _) => (Form::Id('c'), "The id of the claim."),
         ("session", _) => (Form::Id('s'), "The id of the session."),
         ("key", Some("actors")) => (Form::Text, "The key of the actor. A slash in it is written as `%2F`."),
-        ("kind", Some("actors" | "dead-letters")) => (Form::Text, "The kind of actor."),
+        ("kind", Some("actors" | "dead-letters")) => (Form::Text, "The actor type."),
         ("key", _) => (Form::Text, "The key. It may contain slashes."),
-        ("kind", _) => (Form::Text, "The kind of task."),
-        ("prefix", _) => (Form::Text, "The beginning of the names. A slash in it is written as `%2F`."),
+        ("kind", _) => (Form::Text, "The task type."),
+        ("prefix", _) => (Form::Text, "The prefix of the names. A slash in it is written as `%2F`."),
         ("node", _) => (Form::Text, "The name or the id of a node."),
         _ => (Form::Text, "The name."),
     };

@@ -1,4 +1,4 @@
-//! Tests that `openapi.json` is up to date. `tests/fuzz-http` compares it with the answers of a real node.
+//! Tests that `openapi.json` is up to date. `tests/fuzz-http` compares it with the responses of a real node.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The options that a replay or the retry of a job changes.
+//! The options that can be changed when a task is replayed or a job is retried.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 use crate::types::{AttemptSettings, Jitter};
 
-/// New options for tasks that run again. Those that it does not name stay as they are.
+/// New options for tasks that run again. An option that is omitted keeps its current value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -18,37 +18,38 @@ pub struct ChangedOptions {
     /// The number of retries after failed attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// The time limit for one attempt. 0 means no limit.
+    /// The time limit for each attempt. 0 means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The wait before the first retry.
+    /// The delay before the first retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
-    /// The longest wait before a retry.
+    /// The maximum retry delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_max_ms: Option<u64>,
-    /// The random part of that wait.
+    /// The way in which the retry delay is randomized.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Jitter>,
     /// The priority.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
-    /// Labels that the worker must have. `null` removes one, and the others stay.
+    /// The labels that the worker must have. A `null` value removes that label. Labels that are not listed are kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, Option<String>>,
-    /// Headers. `null` removes one, and the others stay.
+    /// The headers to set. A `null` value removes that header. Headers that are not listed are kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, Option<String>>,
-    /// The tenant. An empty name removes it.
+    /// The tenant. An empty string removes the task from its tenant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The time for which the record stays after the end. A task of a job stays as long as its job.
+    /// The retention period: how long the record is kept after the task has finished. A task that belongs to a job is
+    /// kept as long as the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
 }
 
 impl ChangedOptions {
-    /// Returns these changes and those of the resources as the cluster takes them.
+    /// Converts these changes, together with the changed resources, into the form that the cluster accepts.
     pub fn with_resources(self, resources: BTreeMap<String, u64>) -> Result<TaskChanges, Diagnostic> {
         parse::resource_names(resources.keys()).map_err(|why| Diagnostic::new(Code::Invalid, why))?;
         let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter, priority, needs, headers, tenant, keep_ms } =

@@ -1,4 +1,5 @@
-//! Dead tasks, which failed for good or were lost: `/v1/tasks:replay` and `/v1/tasks:drop`.
+//! The dead-letter queue, which holds the tasks that failed permanently or were lost: `/v1/tasks:replay` and
+//! `/v1/tasks:drop`.
 
 use std::collections::BTreeMap;
 use std::ops::Not;
@@ -11,14 +12,14 @@ use crate::types::{ChangedOptions, Schema};
 endpoints! {
     group "tasks";
 
-    /// Submit dead tasks again.
+    /// Replay dead tasks, which failed permanently or were lost, by submitting them again.
     REPLAY: Endpoint<(), Body<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable;
 
     /// Remove the records of dead tasks.
     DROP: Endpoint<(), Body<WantedDeadTasks>, DroppedTasks> = POST "/v1/tasks:drop", "dropTasks", repeatable;
 }
 
-/// The dead tasks to replay or to drop: either those in `tasks`, or all that meet the other conditions.
+/// Selects the dead tasks to replay or drop. Either list them in `tasks`, or select them with the filters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -26,70 +27,72 @@ pub struct WantedDeadTasks {
     /// The ids of the tasks, at most 1000.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<String>,
-    /// Only tasks of this kind.
+    /// Selects only tasks of this task type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Only tasks that were submitted within this time.
+    /// Selects only tasks that were submitted within this period before the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Only tasks that were submitted after this one.
+    /// Selects only tasks that were submitted after the task with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Only tasks that were submitted before this one.
+    /// Selects only tasks that were submitted before the task with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// Also tasks that were lost. They may have run, and were not allowed to run twice.
+    /// Includes lost tasks. These are at-most-once tasks that may already have run.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub lost: bool,
-    /// Confirms that all dead tasks are meant if there is no condition.
+    /// Confirms that a request without a filter applies to all dead tasks.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub all: bool,
-    /// Only for a replay: amounts that replace those of these tasks, such as more `memory`. 0 removes one, and the
-    /// others stay. A replay that exists already does not change.
+    /// For a replay only: new resource amounts for the tasks, for example more `memory`. An amount of 0 removes that
+    /// resource, and resources that are not listed are kept. An existing replay is not changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// Only for a replay: further options that replace those of these tasks.
+    /// For a replay only: other options to change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<ChangedOptions>,
-    /// Only for a replay: the name of a step that runs again whatever its outcome was, like all steps after it.
+    /// For a replay only: the name of a step. This step and all later steps run again, whatever their outcomes were.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_step: Option<String>,
 }
 
-/// The tasks that replay dead tasks.
+/// The result of replaying dead tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ReplayedTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The dead tasks with their replays, oldest first, or in the order of the request.
+    /// The dead tasks with their replays, either oldest first or in the order of the request.
     pub tasks: Vec<ReplayedTask>,
-    /// The dead tasks that meet the conditions, or are among several named ones, and were not replayed.
+    /// The dead tasks that were not replayed, although they match the filters or are among several tasks listed in the
+    /// request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<LeftOutTask>,
     /// The value of `after` for the next request, if there may be more tasks to replay.
     pub next: Option<String>,
-    /// The value of `before` for the next request. It leaves out the tasks that were submitted since the first request,
-    /// above all the replays.
+    /// The value of `before` for the next request. It excludes the tasks that were submitted since the first request,
+    /// in particular the replays themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
 }
 
-/// A dead task that was not replayed. It is replayed if a request names it alone, unless it is a child or is closing.
+/// A dead task that was skipped by a replay. To replay it anyway, send a request that lists only this task. That does
+/// not work if `is_child` or `is_closing` is true.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LeftOutTask {
     /// The id of the dead task.
     pub id: String,
-    /// The id of a task whose result it needs, and which has no result and no replay. For a child, its parent.
-    /// For a task that is closing, that task itself.
+    /// The id of the task that prevents the replay. Usually this is a dependency that has no result and has not been
+    /// replayed. For a child task it is the parent, and for a closing task it is the task itself.
     pub needs: String,
-    /// True if it is the child of a step. Only a replay of its parent runs it again.
+    /// True if the task is the child of a workflow step. To run it again, replay its parent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_child: bool,
-    /// True if its children or its undo tasks have not ended. It can be replayed after that.
+    /// True if the task's children or undo tasks have not finished yet. The task can be replayed when they have.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_closing: bool,
 }
@@ -101,32 +104,33 @@ pub struct LeftOutTask {
 pub struct ReplayedTask {
     /// The id of the dead task.
     pub id: String,
-    /// The id of the task that has taken up its work. Unless it is `fresh`, its record may have expired.
+    /// The id of the task that has taken over the work. If `fresh` is false, the record of that task may have expired.
     pub replay: String,
-    /// True if this request recorded the new task. False if the task was replayed, retried or submitted again before;
-    /// `resources`, `changes` and `from_step` were then not applied.
+    /// True if this request created the new task. False if the dead task had already been replayed, retried or
+    /// resubmitted. In that case, `resources`, `changes` and `from_step` were not applied.
     pub fresh: bool,
-    /// The once key of the work, if a user has chosen one.
+    /// The idempotency key with which the work was submitted, if a user chose the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// A warning, if the new task runs without the result of a task that the dead one needed.
+    /// A warning, if the new task runs without the result of one of the dead task's dependencies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
 
-/// The removal of the records of dead tasks.
+/// The result of dropping dead tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DroppedTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The number of removed records.
     pub dropped: u64,
-    /// The number of tasks that stay because they belong to jobs, if there are any.
+    /// The number of tasks that were kept because they belong to jobs. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_jobs: Option<u64>,
-    /// The number of tasks that stay because they are still closing, if there are any.
+    /// The number of tasks that were kept because their children or undo tasks have not finished. Absent if there are
+    /// none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub closing: Option<u64>,
     /// The value of `after` for the next request, if there may be more tasks to drop.

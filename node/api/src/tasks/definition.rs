@@ -87,7 +87,8 @@ fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<W
     }
 }
 
-/// Reads the date in a field. One without an offset is refused, because it would be in the time zone of the node.
+/// Parses the timestamp in a field. A timestamp without a UTC offset is rejected, because its meaning would depend on
+/// the time zone of the node.
 pub(super) fn date_with_offset(field: &str, date: &str) -> Result<When, Diagnostic> {
     if date.parse::<jiff::Timestamp>().is_err() {
         let why = format!("`{field}`: `{}` is not a date with an offset", date.escape_debug());

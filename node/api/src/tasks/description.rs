@@ -11,7 +11,7 @@ use crate::types::{Delivery, Encoding, Jitter, Schema, encoded, millis};
 endpoints! {
     group "tasks";
 
-    /// Read the input of a task that is not done, or belongs to a job.
+    /// Read the input of a task. The input is kept until the task is done, or longer if the task belongs to a job.
     INPUT: Endpoint<Name, (), TaskInput> = GET "/v1/tasks/{id}/input", "getTaskInput";
 }
 
@@ -21,11 +21,11 @@ endpoints! {
 #[serde(default)]
 #[non_exhaustive]
 pub struct TaskInput {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub id: String,
-    /// The input, as the handler of the task gets it.
+    /// The input, exactly as the task's handler receives it.
     pub input: Option<String>,
     /// The encoding of `input`.
     pub input_encoding: Option<Encoding>,
@@ -42,46 +42,46 @@ impl From<&TaskDetails> for TaskInput {
     }
 }
 
-/// The options of a task, with the defaults for those that its submission left out.
+/// The options of a task. Options that the submission omitted are shown with their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct TaskOptions {
-    /// The guarantee about the number of runs.
+    /// The delivery guarantee: at least once or at most once.
     pub delivery: Delivery,
     /// The number of retries after failed attempts.
     pub retries: u32,
-    /// The wait before the first retry.
+    /// The delay before the first retry.
     pub backoff_ms: u64,
-    /// The longest wait before a retry, if one is set.
+    /// The maximum retry delay, if one is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_max_ms: Option<u64>,
-    /// The random part of that wait, unless it is `quarter`.
+    /// The way in which the retry delay is randomized. Absent if it is the default, `quarter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Jitter>,
-    /// The time limit for one attempt. 0 means no limit.
+    /// The time limit for each attempt. 0 means no limit.
     pub timeout_ms: u64,
     /// Tasks with a higher priority are assigned first.
     pub priority: i32,
-    /// The time for which the record is kept after the task has ended.
+    /// The retention period: how long the record is kept after the task has finished.
     pub keep_ms: u64,
     /// The labels that a node must have to run the task.
     pub needs: BTreeMap<String, String>,
-    /// The amounts that each attempt takes of its worker. `memory` is in bytes.
+    /// The resources that each attempt reserves on its worker. `memory` is in bytes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The names of the limits under which the task runs. Empty if it is done or cancelled.
+    /// The names of the concurrency and rate limits that apply to the task. Empty if the task is done or cancelled.
     pub limits: Vec<String>,
-    /// Of all tasks with the same value, one runs at a time. Null if the task is done or cancelled.
+    /// A mutual exclusion key: tasks with the same value run one at a time. Null if the task is done or cancelled.
     pub one_per: Option<String>,
-    /// The time for which an attempt goes on without a master, if it does.
+    /// The time for which an attempt keeps running while the cluster has no master, if this option is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
-    /// The time after which each run starts. Only for a schedule.
+    /// For a schedule only: the delay before each run starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_in_ms: Option<u64>,
-    /// The time within which each run must end. Only for a schedule.
+    /// For a schedule only: the time within which each run must finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_in_ms: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! The erasure of ended tasks: `/v1/tasks:erase`.
+//! The erasure of finished tasks: `/v1/tasks:erase`.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::types::Schema;
 endpoints! {
     group "tasks";
 
-    /// Erase ended tasks with their outputs, logs and history, on all nodes. Needs cluster version 9.
+    /// Erase finished tasks, including their outputs, logs and history, on all nodes.
     ERASE: Endpoint<(), Body<EraseTasks>, ErasedTasks> = POST "/v1/tasks:erase", "eraseTasks", repeatable;
 }
 
@@ -18,28 +18,32 @@ endpoints! {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct EraseTasks {
-    /// The ids of the tasks, at most 1000. Their records may have expired.
+    /// The ids of the tasks, at most 1000. You can include tasks whose records have already expired.
     pub tasks: Vec<String>,
-    /// The time to wait until the nodes have removed the files of all erased tasks, at most a minute.
+    /// The maximum time to wait for the nodes to remove the files of all erased tasks, up to one minute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
 }
 
-/// The result of an erasure. A named task that is neither counted nor kept is unknown.
+/// The result of an erasure. A requested task that is neither included in `count` nor listed in `kept` is unknown to
+/// the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ErasedTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The number of the named tasks that are erased. It includes earlier erasures, unless the token has a prefix.
+    /// The number of requested tasks that are erased. It includes tasks that an earlier request erased, unless the
+    /// client's token is restricted to a prefix.
     pub count: u64,
-    /// The named tasks that have not ended and stopped, belong to a job, or are needed by another task.
+    /// The requested tasks that were not erased, because they have not finished and stopped, belong to a job, or are
+    /// needed by another task.
     pub kept: Vec<String>,
-    /// With `wait_ms`: the nodes that have not confirmed the removal. They remove their files as soon as they can.
+    /// With `wait_ms`: the nodes that have not confirmed the removal. These nodes remove their files as soon as they
+    /// can.
     pub unreached: Vec<UnreachedNode>,
-    /// The places that no erasure reaches, in words.
+    /// Descriptions of the places that an erasure does not reach, and where data may therefore remain.
     pub remains: Vec<String>,
 }
 
@@ -51,7 +55,7 @@ pub struct ErasedTasks {
 pub struct UnreachedNode {
     /// The name of the node.
     pub node: String,
-    /// The reason, in words.
+    /// A human-readable reason.
     pub reason: String,
 }
 

@@ -6,62 +6,73 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Schema, TaskState, millis};
 
-/// An explanation of a task, as an answer.
+/// The response to `GET /v1/tasks/{id}/explain`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ExplainedTask {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The explanation.
     #[serde(flatten)]
     pub explanation: Explanation,
-    /// The exact reasons why the task has no worker, if it waits.
+    /// For a waiting task, the detailed reasons why it has not been assigned to a worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<Placement>,
 }
 
-/// The exact reasons why a task waits. Later releases may add words, which earlier ones show as `other`.
+/// The detailed reasons why a task is waiting. Later releases may add reasons, which earlier releases show as `other`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Placement {
-    /// True if the master has answered. Otherwise, holds may be missing, and a worker that `fits` may be busy.
+    /// True if this information comes from the master. Otherwise `holds` may be incomplete, and a worker listed as
+    /// `fits` may be busy.
     pub is_from_master: bool,
-    /// The reasons that hold at every worker: `plan` (its start or other tasks), `held`, `sleep`, `permit`, `job`,
-    /// `job-kept` (for a larger task), `stopping`, `undo`, `paused`, `not-due`, `starting` or `suspect` (a worker died).
+    /// The reasons that keep the task from starting on any worker: `plan` (it is waiting for its start time or for
+    /// other tasks), `held` (an operator must release it), `sleep` (it is waiting for a step), `permit` (it is waiting
+    /// for a limit or for its `one_per` key), `job` (its job lets no more tasks start), `job-kept` (its job is
+    /// reserving capacity for larger tasks), `stopping` (its last attempt has not stopped), `undo` (its last attempt is
+    /// being undone), `paused`, `not-due` (its next attempt is not due yet), `starting` (it is being assigned) and
+    /// `suspect` (a worker died while running it).
     pub holds: Vec<String>,
-    /// All workers by their reasons, as if the task had no hold. Those that come closest to taking it are first.
+    /// All workers, grouped by the reason why they cannot take the task, regardless of `holds`. The groups that come
+    /// closest to taking the task are listed first.
     pub workers: Vec<PlacementGroup>,
 }
 
-/// The workers that refuse a task for the same reason, or those that would take it.
+/// A group of workers that cannot take a task for the same reason, or the group of workers that could take it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct PlacementGroup {
-    /// The first rule that refuses the task, or `fits`. These last until an operator acts: `kind`, `label`, `too-small`,
-    /// `drained` and `zero-slots`. The others are `unreachable`, `handed-back`, `slots-taken`, `isolation`, `depth`,
-    /// `parents`, `in-use`, `earmarked`, `no-time-limit`, `failing` and `avoided`.
+    /// The first placement rule that excludes these workers, or `fits` if no rule does. Some reasons last until an
+    /// operator acts: `kind` (the worker does not run this task type), `label` (it lacks a label), `too-small` (it
+    /// offers less than the task requests), `drained` and `zero-slots`. The other reasons are temporary: `unreachable`,
+    /// `handed-back` (the worker has just handed an attempt back), `slots-taken`, `isolation` (it is reserved for a
+    /// task that may have killed workers), `depth` (its free slots are lent to more deeply nested tasks), `parents`
+    /// (waiting parents hold the resources), `in-use` (running attempts hold them), `earmarked` (they are reserved for
+    /// another task), `no-time-limit` (they are reserved, but a task with a short enough time limit could use them
+    /// first), `failing` (similar tasks fail there and succeed elsewhere) and `avoided` (this task has failed there).
     pub reason: String,
     /// The number of workers.
     pub count: u32,
-    /// The names of up to five of them. There are none for `kind`.
+    /// The names of up to five of these workers. Empty if the reason is `kind`.
     pub names: Vec<String>,
-    /// The ids of up to five tasks that are in the way there.
+    /// The ids of up to five tasks that block the task on these workers.
     pub tasks: Vec<String>,
 }
 
-/// The reasons why a task is in its present state, and why it had more than one attempt.
+/// An explanation of why a task is in its current state, and why it needed more than one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Explanation {
     /// The id of the task, such as `t42`.
     pub id: String,
-    /// The kind of the task.
+    /// The task type.
     pub kind: String,
     /// The tenant of the task, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -70,60 +81,62 @@ pub struct Explanation {
     pub state: TaskState,
     /// The number of attempts so far.
     pub attempts: u32,
-    /// The reasons for the present state. There is at least one. The most important one comes first.
+    /// The reasons for the current state, most important first. There is always at least one.
     pub reasons: Vec<Reason>,
-    /// The attempts that ended without a result, and what followed. Those that a wait or a pause has ended are left
-    /// out. The oldest ones are missing if the history is too long.
+    /// The attempts that ended without a result, and what happened after each. Attempts that ended because the task was
+    /// suspended or paused are omitted. If the history is too long, the oldest attempts are omitted as well.
     pub repeats: Vec<Reason>,
-    /// The limits on further attempts.
+    /// The task's retry budget.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub budget: Option<Budget>,
 }
 
-/// One reason.
+/// One reason in the explanation of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Reason {
-    /// The kind of the reason, for programs.
+    /// A machine-readable code for the reason.
     pub code: ReasonCode,
     /// The reason as a sentence, in lower case and without a full stop.
     pub text: String,
-    /// The number of the attempt that it is about.
+    /// The number of the attempt to which the reason refers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempt: Option<u32>,
 }
 
 words! {
-    /// The kind of a reason.
+    /// The machine-readable code of a reason.
     ReasonCode {
         /// The cluster has no master, so no attempt can begin and no result can be recorded.
         NoMaster = "no-master",
-        /// The next attempt must not start yet, or a step waits for a time or a signal.
+        /// The next attempt is not due yet, or a step is sleeping or waiting for a signal.
         Later = "later",
-        /// The task must not start before a time that its submitter chose.
+        /// The start time that the submitter chose has not been reached.
         StartTime = "start-time",
-        /// The task waits for the end of other tasks, such as its children or its undo tasks.
+        /// The task is waiting for other tasks to finish, such as its children or its undo tasks.
         After = "after",
-        /// The task waits for a limit that it names, or for that of its job.
+        /// The task is waiting for a permit from one of its limits, or from its job's limit.
         Limit = "limit",
-        /// No live node has a handler for this kind of task.
+        /// No live node has a handler for this task type.
         NoHandler = "no-handler",
-        /// No node that runs this kind of task has the labels and offers the resources that the task needs.
+        /// None of the nodes that run this task type has the labels and resources that the task needs.
         NoLabel = "no-label",
-        /// The nodes that can run the task have no free slot, or its resources are in use or kept for a larger task.
+        /// The nodes that can run the task have no free slot, or the resources that it needs are in use or reserved for
+        /// a larger task.
         NoSlot = "no-slot",
-        /// The nodes with free slots are those on which this task or its kind has failed before.
+        /// The only nodes with free slots are nodes on which this task or its task type has failed before.
         Avoided = "avoided",
-        /// A worker died during an earlier attempt, so the task waits for a node on which nothing else has just begun.
+        /// A worker died during an earlier attempt, so the task is waiting for a node on which no other task has just
+        /// started.
         Isolated = "isolated",
         /// A node has a free slot, so the next attempt starts soon.
         Soon = "soon",
-        /// An attempt runs.
+        /// An attempt is running.
         Running = "running",
-        /// The task has ended with a result.
+        /// The task finished successfully and has a result.
         Done = "done",
-        /// The attempt has failed, or the task or the undo task of one of its steps has failed for good.
+        /// An attempt failed, the task failed permanently, or the undo task of one of its steps failed permanently.
         Failed = "failed",
         /// A client has cancelled the task.
         Cancelled = "cancelled",
@@ -131,7 +144,7 @@ words! {
         Lost = "lost",
         /// The attempt exceeded its time limit.
         TimedOut = "timed-out",
-        /// The worker was dead: its connection was closed, and a new one was refused.
+        /// The worker died: its connection was closed, and a new connection was refused.
         Evidence = "evidence",
         /// The session of the worker ended.
         SessionEnded = "session-ended",
@@ -139,28 +152,30 @@ words! {
         NotHeld = "not-held",
         /// The worker handed the attempt back before it began.
         HandedBack = "handed-back",
-        /// The kind or the job of the task is paused, or an operator has to release it. Or it cannot go on with its steps.
+        /// The task type or the job is paused, the task is held until an operator releases it, or the workflow cannot
+        /// continue with its steps.
         Paused = "paused",
         /// All nodes that can run the task are drained.
         Drained = "drained",
     }
 }
 
-/// The limits on further attempts of a task, and how much of them is used. Failures of the task and deaths of its
-/// workers have separate limits. An attempt that was handed back or suspended counts for neither.
+/// The retry budget of a task, and how much of it has been used. Task failures and worker deaths are counted against
+/// separate limits. An attempt that was handed back or suspended counts against neither limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Budget {
-    /// The number of failed attempts that are followed by another one.
+    /// The maximum number of retries after failed attempts.
     pub retries: u32,
     /// The number of attempts that failed or exceeded their time limit.
     pub failures: u32,
-    /// The wait before the first retry, without its random part. It doubles with every further one.
+    /// The delay before the first retry, without jitter. The delay doubles with each further retry.
     pub backoff_ms: u64,
     /// The number of attempts whose worker died.
     pub worker_deaths: u32,
-    /// The number of such attempts after which the task fails, unless it has a retry left for each from then on.
+    /// The number of worker deaths at which deaths start to count as failures. From this number on, each death uses a
+    /// retry, and the task fails if it has none left.
     pub worker_deaths_max: u32,
 }
 

@@ -1,4 +1,4 @@
-//! The task history: `/v1/tasks:history`, and the search for a once key, which includes it.
+//! The task history: `/v1/tasks:history`, and the search by idempotency key, which also covers the history.
 
 use protocol::{TaskId, task_history};
 use serde::{Deserialize, Serialize};
@@ -12,19 +12,20 @@ use crate::types::{Schema, TaskState};
 endpoints! {
     group "tasks";
 
-    /// List ended tasks from the history, the last end first.
+    /// List finished tasks from the history, most recently finished first.
     LIST: Endpoint<(), TaskHistoryQuery, TaskHistory> = GET "/v1/tasks:history", "listTaskHistory";
 
-    /// Find the newest task that was submitted with a once key, or its last replay, also in the history.
+    /// Find the newest task that was submitted with an idempotency key, or its latest replay. The history is searched
+    /// too.
     FIND: Endpoint<(), WorkQuery, FoundWork> = GET "/v1/tasks:find", "findWork";
 }
 
 query! {
     /// The query of [`FIND`].
     WorkQuery {
-        /// The once key. It is required.
+        /// The idempotency key. This parameter is required.
         key: Option<String>,
-        /// The `next` of the previous answer.
+        /// The value of `next` from the previous response.
         before: Option<u64>,
     }
 }
@@ -32,31 +33,32 @@ query! {
 query! {
     /// The query of [`LIST`].
     TaskHistoryQuery {
-        /// Only this task.
+        /// Selects only the task with this id.
         task: Option<TaskId>,
-        /// Only tasks that were submitted with this once key, and their replays.
+        /// Selects only tasks that were submitted with this idempotency key, and their replays.
         key: Option<String>,
-        /// Only tasks of this job.
+        /// Selects only tasks of this job.
         job: Option<String>,
-        /// Only runs of this schedule.
+        /// Selects only runs of this schedule.
         schedule: Option<String>,
-        /// Only tasks of this kind.
+        /// Selects only tasks of this task type.
         kind: Option<String>,
-        /// Only tasks in these states, separated by commas: `done`, `failed`, `cancelled`, `lost`.
+        /// Selects only tasks in these states, separated by commas: `done`, `failed`, `cancelled`, `lost`.
         state: Option<String>,
-        /// Only tasks that ended at this time or later: a date (RFC 3339), or a duration before now such as `12h`.
+        /// Selects only tasks that finished at or after this time. Give a timestamp (RFC 3339), or a duration such as
+        /// `12h`, which means 12 hours ago.
         since: Option<String>,
-        /// Only tasks that ended before this time, in the same form.
+        /// Selects only tasks that finished before this time. The format is the same as for `since`.
         until: Option<String>,
-        /// The `next` of the previous page.
+        /// The value of `next` from the previous page.
         before: Option<u64>,
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
-        /// Only tasks whose `input` contains this text. Not for the role `observer`.
+        /// Selects only tasks whose `input` contains this string. Not available to the role `observer`.
         command: Option<String>,
-        /// Only the children of this task's steps.
+        /// Selects only the children that the steps of this task have submitted.
         parent: Option<TaskId>,
-        /// Only tasks that are not children of steps.
+        /// Selects only top-level tasks, which are not children of workflow steps.
         roots: bool,
     }
 }
@@ -74,41 +76,41 @@ impl Paged for TaskHistoryQuery {
 
 rows!(TaskHistory<PastTask> in tasks, next |page, _| page.next.as_deref());
 
-/// The result of the search for a once key.
+/// The result of a search by idempotency key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct FoundWork {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, or null if none was found. Its record may have expired.
     pub id: Option<String>,
-    /// Its state, if its record or the history has it.
+    /// The state of the task, if it is known from the task's record or from the history.
     pub state: Option<TaskState>,
-    /// The value of `before` for another request, if the search is unfinished.
+    /// If the search is not complete, the value of `before` with which to continue it.
     pub next: Option<u64>,
 }
 
-/// One page of the task history. It may be short or empty, and still have a successor.
+/// One page of the task history. A page may be short or empty even though more pages follow.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct TaskHistory<T = PastTask> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the node that has answered.
+    /// The name of the responding node.
     pub node: String,
-    /// The tasks, the last end first.
+    /// The tasks, most recently finished first.
     pub tasks: Vec<T>,
-    /// The periods of this page in which tasks may be missing.
+    /// The periods covered by this page for which tasks may be missing.
     pub gaps: Vec<HistoryGap>,
     /// The value of `before` for the next page, if there may be more tasks.
     pub next: Option<String>,
 }
 
-/// An ended task in the history.
+/// A finished task in the history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -116,73 +118,73 @@ pub struct TaskHistory<T = PastTask> {
 pub struct PastTask {
     /// The id of the task, such as `t42`.
     pub id: String,
-    /// The kind of the task.
+    /// The task type.
     pub kind: String,
-    /// The state in which it has ended.
+    /// The final state of the task.
     pub state: TaskState,
-    /// The number of its attempts.
+    /// The number of attempts.
     pub attempts: u32,
-    /// The once key with which its work was submitted, unless a client has drawn it at random.
+    /// The idempotency key with which the work was submitted, unless a client generated the key at random.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// The name of its job.
+    /// The name of the task's job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
-    /// Its number in that job.
+    /// The number of the task within its job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// The schedule that has submitted it.
+    /// The schedule that submitted the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The id of the task of whose step it is a child.
+    /// The id of the parent task, if a workflow step submitted this task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// True if its steps had children at its end.
+    /// True if the task's steps had children when it finished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_children: bool,
-    /// The date of its submission (RFC 3339).
+    /// The time at which the task was submitted (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub submitted_at: Option<String>,
-    /// The start of the attempt with which it ended. It is missing if the task ended while it waited.
+    /// The time at which the final attempt started. Absent if the task ended while it was waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<String>,
-    /// The date of its end.
+    /// The time at which the task finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<String>,
-    /// The time of that attempt.
+    /// The duration of the final attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
-    /// The name of the worker of that attempt.
+    /// The name of the worker that ran the final attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
-    /// The exit code of its command.
+    /// The exit code, if the task is a command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
-    /// The first 256 bytes of its command or input, as text. Not for the role `observer`.
+    /// The first 256 bytes of the command or input, as text. Hidden from the role `observer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
-    /// The first 256 bytes of the reason why it failed or was cancelled.
+    /// The first 256 bytes of the reason why the task failed or was cancelled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The last 1,024 bytes of its error: of stderr, of a traceback, or of a long message.
+    /// The last 1,024 bytes of the error, taken from stderr, a traceback or a long message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// A period of which the history lacks tasks.
+/// A period for which tasks are missing from the history.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct HistoryGap {
-    /// The reason.
+    /// The cause of the gap.
     pub cause: GapCause,
-    /// The reason in words.
+    /// A human-readable description of the cause.
     pub text: String,
-    /// The date of its beginning. It is missing if the gap includes all earlier times.
+    /// The time at which the gap begins. Absent if the gap includes all earlier times.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// The date of its end. It is missing if the gap lasts.
+    /// The time at which the gap ends. Absent if the gap is still open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -192,19 +194,19 @@ words! {
     GapCause {
         /// The node keeps no history.
         Off = "off",
-        /// The node began its history later.
+        /// The node started recording its history after this period.
         Earlier = "earlier",
-        /// The files were removed.
+        /// The history files were removed.
         Removed = "removed",
-        /// An earlier process of the node has not written the tasks.
+        /// The node restarted, and its previous process had not written these tasks.
         Restart = "restart",
-        /// The node has caught up from a snapshot.
+        /// The node caught up from a snapshot.
         Snapshot = "snapshot",
         /// The cluster was recovered from the loss of its quorum.
         Recovery = "recovery",
-        /// Tasks ended faster than the node could write them.
+        /// Tasks finished faster than the node could write them to the history.
         Overload = "overload",
-        /// The node could not use its files.
+        /// The node could not read or write its history files.
         Disk = "disk",
         /// A file is damaged.
         Damage = "damage",
@@ -258,7 +260,7 @@ impl From<task_history::HistoryGap> for HistoryGap {
     fn from(gap: task_history::HistoryGap) -> Self {
         use task_history::GapCause as Cause;
         let (cause, text) = match gap.cause {
-            Cause::Off => (GapCause::Off, "the node has no data folder, or its history is turned off"),
+            Cause::Off => (GapCause::Off, "the node has no data directory, or its history is turned off"),
             Cause::Earlier => (GapCause::Earlier, "the node has joined, was upgraded or was restored later"),
             Cause::Removed => (GapCause::Removed, "their files were removed: for their age, for space, or as damaged"),
             Cause::Restart => (GapCause::Restart, "the node has crashed, or has run without a history"),

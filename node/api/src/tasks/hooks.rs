@@ -1,4 +1,4 @@
-//! Failure hooks in answers. A request describes a hook like any new task.
+//! Failure hooks as they appear in responses. In a request, a hook is described like any other new task.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -7,21 +7,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::parse::amount_text;
 
-/// The task that the cluster submits after a failure.
+/// A failure hook: the task that the cluster submits after a failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Hook {
-    /// The kind of the task.
+    /// The task type.
     pub kind: String,
-    /// The command of an `exec` task as a line for a shell, cut with `...` after 1,000 bytes. An observer does not get it.
+    /// For an `exec` task, the command as a shell command line, truncated with `...` after 1,000 bytes. Hidden from the
+    /// role `observer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The labels that a node must have to run the task.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, String>,
-    /// The amounts that each attempt takes of its worker. `memory` is in bytes.
+    /// The resources that each attempt reserves on its worker. `memory` is in bytes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
 }

@@ -1,4 +1,4 @@
-//! Kinds of task, and drained workers: `/v1/kinds`, `/v1/nodes/{node}/drain` and `undrain`.
+//! Task types and drained workers: `/v1/kinds`, `/v1/nodes/{node}/drain` and `undrain`.
 
 use std::time::Duration;
 
@@ -12,24 +12,25 @@ use crate::types::Schema;
 endpoints! {
     group "kinds";
 
-    /// List the kinds of task.
+    /// List the task types.
     LIST: Endpoint<(), PageQuery, Kinds> = GET "/v1/kinds", "listKinds";
 
-    /// Start no attempts of a kind.
+    /// Pause a task type, so that no new attempts start.
     PAUSE: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/pause", "pauseKind", repeatable;
 
-    /// Accept no new tasks of a kind.
+    /// Drain a task type, so that no new tasks are accepted.
     DRAIN: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/drain", "drainKind", repeatable;
 
-    /// End a pause or a drain.
+    /// Resume a paused or draining task type.
     RESUME: Endpoint<Name, (), ChangedKind> = POST "/v1/kinds/{kind}/resume", "resumeKind", repeatable;
 
     group "administration";
 
-    /// Give a node no attempts, even after its restart. If it runs none, it begins to hand its files over.
+    /// Drain a node, so that it gets no new attempts, even after a restart. Once idle, it starts to hand over its
+    /// files.
     DRAIN_NODE: Endpoint<Name, DrainQuery, DrainedNode> = POST "/v1/nodes/{node}/drain", "drainNode", repeatable;
 
-    /// Give a node attempts again.
+    /// Undrain a node, so that it gets attempts again.
     UNDRAIN_NODE: Endpoint<Name, (), DrainedNode> = POST "/v1/nodes/{node}/undrain", "undrainNode", repeatable;
 }
 
@@ -38,60 +39,60 @@ rows!(Kinds<Kind> in kinds, next |page, _| page.next.as_deref());
 query! {
     /// The query of [`DRAIN_NODE`].
     DrainQuery {
-        /// The time to wait until its attempts have ended, at most a minute.
+        /// The maximum time to wait for the node's attempts to finish, up to one minute.
         wait: Option<Duration>,
     }
 }
 
 words! {
-    /// The state of a kind of task.
+    /// The state of a task type.
     KindState {
         /// Tasks are accepted, and their attempts start.
         Open = "open",
         /// Tasks are accepted, but no attempt starts.
         Paused = "paused",
-        /// No new task is accepted. Those that exist continue.
+        /// New tasks are rejected. Existing tasks continue.
         Draining = "draining",
     }
 }
 
-/// A kind of task.
+/// A task type. The API calls it a kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Kind {
-    /// The name of the kind.
+    /// The name of the task type.
     pub kind: String,
-    /// The state of the kind.
+    /// The state of the task type.
     pub state: KindState,
     /// The number of tasks that wait for a worker.
     pub pending: u64,
     /// The number of tasks that are assigned to a worker.
     pub assigned: u64,
-    /// The number of live nodes that run the kind.
+    /// The number of live nodes that run this task type.
     pub nodes: u32,
 }
 
-/// One page of the kinds that live nodes run, or that have unfinished tasks, or are paused, in the order of their
-/// names.
+/// One page of task types, sorted by name. A task type is listed if a live node runs it, if it has unfinished tasks, or
+/// if it is paused.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Kinds<T = Kind> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The kinds.
+    /// The task types.
     pub kinds: Vec<T>,
-    /// The value of `after` for the next page, if there may be more kinds.
+    /// The value of `after` for the next page, if there may be more task types.
     pub next: Option<String>,
 }
 
-/// A node whose worker was drained, or gets tasks again.
+/// The state of a node after it was drained or undrained.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DrainedNode {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the node.
     pub node: String,
@@ -101,7 +102,8 @@ pub struct DrainedNode {
     pub is_drained: bool,
     /// The number of tasks that are still assigned to the worker.
     pub running: u32,
-    /// The number of files that the node has yet to hand over. Present after a drain, if the node has told it.
+    /// The number of files that the node still has to hand over. Present after a drain, if the node has reported the
+    /// number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stored_outputs: Option<u64>,
     /// An explanation if several nodes have the given name.
@@ -109,16 +111,16 @@ pub struct DrainedNode {
     pub note: Option<String>,
 }
 
-/// A kind after a change of its state.
+/// A task type after its state was changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ChangedKind {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The name of the kind.
+    /// The name of the task type.
     pub kind: String,
-    /// Its new state.
+    /// The new state.
     pub state: KindState,
 }
 

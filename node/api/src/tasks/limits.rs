@@ -1,4 +1,4 @@
-//! Requests and answers of the routes for limits.
+//! Requests and responses of the routes for limits.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::types::Schema;
 endpoints! {
     group "limits";
 
-    /// List limits.
+    /// List the concurrency and rate limits.
     LIST: Endpoint<(), PageQuery, Limits> = GET "/v1/limits", "listLimits";
 
     /// Read a limit.
@@ -24,56 +24,56 @@ endpoints! {
 
 rows!(Limits<Limit> in limits, next |page, _| page.next.as_deref());
 
-/// Sets a limit: `PUT /v1/limits/{name}`. At least one of its parts is given.
+/// The body of `PUT /v1/limits/{name}`. Set a concurrency limit (`at_once`), a rate limit (`starts`), or both.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewLimit {
-    /// The number of tasks that run at the same time.
+    /// The concurrency limit: the maximum number of tasks that run at the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_once: Option<u32>,
-    /// The number of attempts that start within `per_ms`.
+    /// The rate limit: the maximum number of attempts that start within `per_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starts: Option<u32>,
-    /// The time for `starts`, at least a second and at most a day. The default is a minute.
+    /// The time window for `starts`, from one second to one day. The default is one minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_ms: Option<u64>,
 }
 
-/// A limit and its use.
+/// A concurrency or rate limit, and its current usage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Limit {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the limit.
     pub name: String,
-    /// False if tasks name the limit and it is not set.
+    /// False if tasks refer to the limit, but it has not been set.
     pub is_set: bool,
-    /// The number of tasks that may run at the same time.
+    /// The maximum number of tasks that may run concurrently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_once: Option<u32>,
     /// The number of attempts that may start within `per_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starts: Option<u32>,
-    /// The time for `starts`.
+    /// The time window for `starts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub per_ms: Option<u64>,
-    /// The number of tasks that have a permit: they run, or are stopping.
+    /// The number of tasks that hold a permit, because they are running or stopping.
     pub running: u64,
-    /// The permits for starts that are used at present.
+    /// The number of rate limit permits that are currently used.
     pub started: u64,
-    /// The number of tasks that name the limit and have no permit.
+    /// The number of tasks that refer to the limit and do not hold a permit.
     pub waiting: u64,
 }
 
-/// One page of the list of limits, in the order of their names.
+/// One page of the list of limits, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Limits<T = Limit> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The limits.
     pub limits: Vec<T>,

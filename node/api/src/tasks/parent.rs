@@ -1,6 +1,7 @@
-//! The parent of submitted tasks, and the names under which it travels to other programs.
+//! The parent of submitted tasks, and the header and environment variable that pass it to other programs.
 //!
-//! It is a header, because clients add it unasked, and an older node refuses a field that it does not know.
+//! The parent is sent as a header because clients add it automatically, and an older node would reject an unknown
+//! field.
 
 use std::fmt::Display;
 
@@ -10,13 +11,13 @@ use protocol::state::Parent;
 
 use crate::parse;
 
-/// The HTTP header with the task and the fence of the calling attempt, such as `t42:1337`.
+/// The HTTP header with the task and the fencing token of the calling attempt, such as `t42:1337`.
 pub const HEADER: &str = "tenure-parent";
 
 /// The environment variable with the same content. `TENURE_FENCE` would not do, because `tenure lock` replaces it.
 const VARIABLE: &str = "TENURE_PARENT";
 
-/// Returns the variable for the command of an attempt.
+/// Returns the environment variable for the command of an attempt.
 pub fn variable(task: impl Display, fence: u64) -> (&'static str, String) {
     (VARIABLE, format!("{task}:{fence}"))
 }
@@ -36,7 +37,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<Parent> {
 
 #[cfg(test)]
 pub(crate) fn document(operation: &mut crate::openapi::Operation<'_>) {
-    let about = "The task and the fence of the calling attempt, such as `t42:1337`. An unknown attempt is ignored.";
+    let about = "The calling attempt as `TASK:FENCE`, such as `t42:1337`. An unknown attempt is ignored.";
     operation.header("Tenure-Parent", about);
 }
 

@@ -1,4 +1,4 @@
-//! The retries, pauses and time limits of attempts.
+//! The retries, retry delays and time limits of attempts.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// The settings for the attempts of a task. Each has the same meaning as in a submission.
+/// The retry and timeout settings of a task. Each field has the same meaning as in a submission.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -16,28 +16,28 @@ pub struct AttemptSettings {
     /// The number of retries after failed attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// The time limit for one attempt. 0 means no limit.
+    /// The time limit for each attempt. 0 means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The wait before the first retry.
+    /// The delay before the first retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
-    /// The longest wait before a retry.
+    /// The maximum retry delay.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_max_ms: Option<u64>,
-    /// The random part of that wait.
+    /// The way in which the retry delay is randomized.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Jitter>,
 }
 
 words! {
-    /// The random part of the wait before a retry.
+    /// The way in which the retry delay is randomized.
     Jitter {
-        /// Up to a quarter of the wait is added.
+        /// A random amount of up to a quarter is added. For example, a delay of 8 seconds becomes 8 to 10 seconds.
         Quarter = "quarter",
-        /// The task waits for any time between zero and the whole wait.
+        /// The delay is chosen at random between zero and its full length.
         Full = "full",
-        /// The wait is exact.
+        /// The delay is not randomized.
         None = "none",
     }
 }

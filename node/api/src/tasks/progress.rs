@@ -1,4 +1,4 @@
-//! The progress of a task that runs.
+//! The progress of a running task.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskProgress {
-    /// The part of the work that is done, from 0 to 1, if it is known.
+    /// The fraction of the work that is done, from 0 to 1, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fraction: Option<f64>,
-    /// The progress in words. It may be empty.
+    /// A human-readable description of the progress. It may be empty.
     pub text: String,
 }
 
@@ -26,8 +26,8 @@ impl TaskProgress {
         Self { fraction, text: line.chars().filter(|char| !char.is_control()).take(TEXT_MAX).collect() }
     }
 
-    /// Parses a line that a program has written: a fraction and a text, for example `0.42 frame 42`, `42% frame 42` or
-    /// `42/100 frames`. Each of them may be missing.
+    /// Parses a line that a program has written: a fraction and a string, for example `0.42 frame 42`, `42% frame 42`
+    /// or `42/100 frames`. Each of them may be missing.
     #[must_use]
     pub fn parse(line: &str) -> Self {
         let line = line.trim();

@@ -1,4 +1,4 @@
-//! Requests and answers of the routes for schedules.
+//! Requests and responses of the routes for schedules.
 
 mod settings;
 
@@ -34,15 +34,15 @@ endpoints! {
     /// Remove a schedule.
     REMOVE: Endpoint<Name, (), Schedule> = DELETE "/v1/schedules/{name}", "removeSchedule";
 
-    /// Submit the task of a schedule at once.
+    /// Submit the task of a schedule immediately.
     RUN: Endpoint<Name, (), StartedTask> = POST "/v1/schedules/{name}/run", "runSchedule" {
-        .status(201, "The task is recorded.")
+        .status(201, "The task was created.")
     };
 
-    /// Stop a schedule.
+    /// Pause a schedule.
     PAUSE: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/pause", "pauseSchedule", repeatable;
 
-    /// Continue a schedule.
+    /// Resume a paused schedule.
     RESUME: Endpoint<Name, (), Schedule> = POST "/v1/schedules/{name}/resume", "resumeSchedule", repeatable;
 }
 
@@ -51,148 +51,152 @@ rows!(Schedules<Schedule> in schedules, next |page, _| page.next.as_deref());
 query! {
     /// The query of [`GET`].
     ScheduleQuery {
-        /// The number of next dates. The default is 1.
+        /// The number of upcoming scheduled times to return. The default is 1.
         next: Option<u32>,
     }
 }
 
-/// Adds a schedule or replaces it: `PUT /v1/schedules/{name}`.
+/// The body of `PUT /v1/schedules/{name}`, which adds or replaces a schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewSchedule {
-    /// The dates as a cron expression, for example `0 2 * * *`.
+    /// The cron expression that defines the scheduled times, for example `0 2 * * *`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of the expression, for example `Europe/Berlin`. The default is `UTC`.
+    /// The time zone of the cron expression, for example `Europe/Berlin`. The default is `UTC`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The time between two dates, instead of `cron`.
+    /// The interval between runs, as an alternative to `cron`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
-    /// The effect of a date while the task of an earlier one has not ended. The default is `skip`.
+    /// The policy for a run that is due before the previous run has finished. The default is `skip`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
-    /// The effect of dates that were missed because there was no master. The default is `once`.
+    /// The policy for runs that were missed because there was no master. The default is `once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<Missed>,
-    /// The task.
+    /// The task to submit for each run.
     pub task: NewTask,
-    /// The task that each failed or lost run submits. Without a payload, it gets the failure as its input.
+    /// The failure hook: a task that is submitted for each failed or lost run. If it has no payload, it receives the
+    /// failure as its input.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<NewTask>,
 }
 
 words! {
-    /// The effect of a date while the task of an earlier one has not ended.
+    /// The policy for a run that is due before the previous run has finished.
     Overlap {
-        /// No task is submitted.
+        /// The new run is skipped.
         Skip = "skip",
-        /// The task starts when the earlier one has ended.
+        /// The new run starts when the previous run has finished.
         Queue = "queue",
-        /// The task runs beside the earlier one.
+        /// The new run starts anyway, and the runs execute concurrently.
         Parallel = "parallel",
     }
 }
 
 words! {
-    /// The effect of dates that were missed.
+    /// The policy for runs that were missed.
     Missed {
-        /// One task is submitted for all of them.
+        /// A single task is submitted for all missed runs.
         Once = "once",
-        /// No task is submitted.
+        /// The missed runs are skipped.
         Skip = "skip",
-        /// One task is submitted for each date.
+        /// One task is submitted for each missed run.
         All = "all",
     }
 }
 
-/// A schedule. Its dates look like `2026-12-24T02:00:00+01:00`.
+/// A schedule. Its timestamps look like `2026-12-24T02:00:00+01:00`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Schedule {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the schedule.
     pub name: String,
-    /// The kind of its task.
+    /// The type of the scheduled task.
     pub kind: String,
-    /// The command of an `exec` task as a line for a shell, cut with `...` after 1,000 bytes. An observer does not get it.
+    /// For an `exec` task, the command as a shell command line, truncated with `...` after 1,000 bytes. Hidden from the
+    /// role `observer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The folder that the command needs. An observer does not get it.
+    /// The directory that the command needs. Hidden from the role `observer`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub folder: Option<String>,
-    /// The names of the variables of the command. An observer does not get them.
+    /// The names of the command's environment variables. Hidden from the role `observer`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// The names of the headers of its task. An observer does not get them.
+    /// The names of the task's headers. Hidden from the role `observer`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub headers: Vec<String>,
-    /// The options of its task.
+    /// The options of the scheduled task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<TaskOptions>,
-    /// The tenant of its task.
+    /// The tenant of the scheduled task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The dates as a cron expression.
+    /// The cron expression that defines the scheduled times.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of the expression.
+    /// The time zone of the cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The time between two dates.
+    /// The interval between runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
-    /// The effect of a date while the task of an earlier one has not ended.
+    /// The policy for a run that is due before the previous run has finished.
     pub overlap: Overlap,
-    /// The effect of dates that were missed.
+    /// The policy for runs that were missed.
     pub missed: Missed,
-    /// True if it submits no tasks until it is resumed.
+    /// True if the schedule is paused, so that it submits no tasks until it is resumed.
     pub is_paused: bool,
-    /// The next dates. Empty while it is paused.
+    /// The upcoming scheduled times. Empty while the schedule is paused.
     pub next: Vec<String>,
-    /// The last date that was due.
+    /// The most recent scheduled time that was due.
     pub last: Option<String>,
-    /// The last task, such as `t42`. Its record may have expired.
+    /// The id of the most recently submitted task, such as `t42`. Its record may have expired.
     pub last_task: Option<String>,
-    /// The state of the last task while its record is kept, in a list and for one schedule.
+    /// The state of that task, as long as its record is kept. Included when you list schedules or read a schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_task_state: Option<TaskState>,
-    /// The date at which a run was last done.
+    /// The time of the most recent successful run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success: Option<String>,
-    /// The date at which a run last failed for good or was lost.
+    /// The most recent time at which a run failed permanently or was lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<String>,
-    /// The task of that run. Its record may have expired.
+    /// The id of the task of that failed run. Its record may have expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failed_task: Option<String>,
     /// The number of runs that failed or were lost since the last success.
     pub failures_in_a_row: u64,
-    /// The task that each such run submits.
+    /// The failure hook: the task that is submitted for each failed or lost run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<Hook>,
-    /// The last task of the hook. Its record may have expired.
+    /// The id of the most recent hook task. Its record may have expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_hook: Option<String>,
     /// True if the hook has failed, and has neither succeeded nor changed since.
     pub has_hook_failed: bool,
-    /// The number of failures that submitted no hook, because tasks took more than twice the quota.
+    /// The number of failures for which no hook was submitted, because tasks were using more than twice the quota.
     pub skipped_hooks: u64,
-    /// The number of dates on which no task was submitted.
+    /// The number of scheduled times at which no task was submitted.
     pub skipped: u64,
-    /// The same dates by reason, in a list and for one schedule. Their sum may be less than `skipped`.
+    /// The skipped runs, counted by reason. The sum may be less than `skipped`. Included when you list schedules or
+    /// read a schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub skipped_by: Option<SkippedDates>,
     /// The name of the crontab that the schedule was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
-    /// The ids of its tasks that still wait and will run, newest first. Only in the answer to its removal.
+    /// The ids of the schedule's tasks that are still waiting and will run, newest first. Included only when the
+    /// schedule is removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_tasks: Option<Vec<String>>,
-    /// True if the search for these tasks was not completed, so that more may wait.
+    /// True if the search for `waiting_tasks` was not completed, so that more tasks may be waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_may_wait: Option<bool>,
 }
@@ -208,17 +212,17 @@ impl Schedule {
     }
 }
 
-/// The numbers of dates on which a schedule submitted no task.
+/// The number of runs that a schedule has skipped, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct SkippedDates {
-    /// The task of an earlier date had not ended.
+    /// Runs that were skipped because an earlier run had not finished.
     pub overlap: u64,
-    /// The cluster was out or full, and `missed` is not `all`.
+    /// Runs that were skipped because the cluster was unavailable or full, and `missed` is not `all`.
     pub missed: u64,
-    /// The kind of the task was draining.
+    /// Runs that were skipped because the task type was draining.
     pub draining: u64,
 }
 
@@ -228,12 +232,12 @@ impl From<Skips> for SkippedDates {
     }
 }
 
-/// One page of the list of schedules, in the order of their names.
+/// One page of the list of schedules, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Schedules<T = Schedule> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The schedules.
     pub schedules: Vec<T>,
@@ -241,12 +245,12 @@ pub struct Schedules<T = Schedule> {
     pub next: Option<String>,
 }
 
-/// The task that a schedule has submitted on request.
+/// The task that was submitted by running a schedule manually.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct StartedTask {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub id: String,

@@ -1,4 +1,4 @@
-//! The requests with which a client lets a task go on: signals, and the remedies for a pause.
+//! The requests with which a client lets a waiting or paused workflow continue.
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
@@ -9,15 +9,16 @@ use crate::types::{ChangedStep, Encoding, Schema};
 endpoints! {
     group "tasks";
 
-    /// Send a signal, also before the task waits for it; 412 if it has another value or has timed out.
+    /// Send a signal to a task, even before the task waits for it. Returns 412 if the signal already has a different
+    /// value or has timed out.
     SIGNAL: Endpoint<(Name, Name), Body<NewSignal>, ChangedStep> =
         POST "/v1/tasks/{id}/signals/{name}", "sendSignal", repeatable { .optional_body() };
 
-    /// Queue a signal. The task takes those of one name in their order, each once.
+    /// Queue a signal. The task receives the signals with the same name in order, each exactly once.
     QUEUE: Endpoint<(Name, Name), Body<QueueSignal>, QueuedSignal> =
         POST "/v1/tasks/{id}/signals/{name}/queue", "queueSignal" { .optional_body() };
 
-    /// End the pause of a task, with or without a change; 412 if it is not paused.
+    /// Resume a paused task, optionally with a correction. Returns 412 if the task is not paused.
     RESUME: Endpoint<Name, Body<ResumeTask>, ResumedTask> =
         POST "/v1/tasks/{id}/resume", "resumeTask" { .optional_body() };
 }
@@ -28,8 +29,8 @@ endpoints! {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewSignal {
-    /// The value, at most 256 KiB. A string is taken as it is, and anything else as its JSON text. Handlers in Rust and
-    /// Python read it as JSON. The default is empty.
+    /// The value, at most 256 KiB. A string is stored unchanged, and any other value is stored as its JSON text. Rust
+    /// and Python handlers parse the stored value as JSON. The default is an empty value.
     #[serde(default, deserialize_with = "text_or_json")]
     #[cfg_attr(test, schemars(with = "serde_json::Value"))]
     pub value: String,
@@ -38,22 +39,22 @@ pub struct NewSignal {
     pub value_encoding: Option<Encoding>,
 }
 
-/// A signal for the queue of a task.
+/// A signal to append to the signal queue of a task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct QueueSignal {
-    /// The value, at most 256 KiB. A string is taken as it is, and anything else as its JSON text. Handlers in Rust and
-    /// Python read it as JSON. The default is empty.
+    /// The value, at most 256 KiB. A string is stored unchanged, and any other value is stored as its JSON text. Rust
+    /// and Python handlers parse the stored value as JSON. The default is an empty value.
     #[serde(default, deserialize_with = "text_or_json")]
     #[cfg_attr(test, schemars(with = "serde_json::Value"))]
     pub value: String,
     /// The encoding of `value`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_encoding: Option<Encoding>,
-    /// An id of 1 to 128 bytes, with which the request can be repeated. The task remembers the ids in its queue, and
-    /// those of the last 1,000 signals that it has taken. The default is a random one.
+    /// An id of 1 to 128 bytes that makes the request safe to repeat. The task remembers the ids of its queued signals
+    /// and of the last 1,000 signals that it has consumed. The default is a random id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
 }
@@ -64,7 +65,7 @@ pub struct QueueSignal {
 #[serde(default)]
 #[non_exhaustive]
 pub struct QueuedSignal {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub task: String,
@@ -74,28 +75,29 @@ pub struct QueuedSignal {
     pub id: String,
 }
 
-/// The remedy for a paused task. Without any field, the task tries again at once.
+/// The correction with which to resume a paused task. If no field is set, the task simply tries again immediately.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ResumeTask {
-    /// The name of the step for `value` or `rerun`.
+    /// The name of the step to which `value` or `rerun` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<String>,
-    /// The new value of that step, at most 256 KiB. Its code does not run.
+    /// A new value for the step, at most 256 KiB. The code of the step does not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// True to forget the outcome of that step, so that it runs again.
+    /// True to discard the stored outcome of the step, so that it runs again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerun: bool,
-    /// The new input of the task. Without `restart`, the steps stay.
+    /// A new input for the task. The stored steps are kept, unless `restart` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
-    /// True to run every step again with new keys, and undo nothing. It is for a task at the limit of steps.
+    /// True to run every step again with new step keys, without undoing anything. Use this for a task that has reached
+    /// the maximum number of steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
-    /// The result with which the task ends. No step is undone.
+    /// A result with which to finish the task. No step is undone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
     /// The encoding of `value`, `input` or `result`. The default is `utf-8`.
@@ -103,20 +105,20 @@ pub struct ResumeTask {
     pub encoding: Option<Encoding>,
 }
 
-/// A task whose pause has ended.
+/// A task that was resumed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ResumedTask {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub task: String,
 }
 
 impl QueueSignal {
-    /// Returns the id of the signal, after drawing one if it has none.
+    /// Returns the id of the signal, and generates a random id first if it has none.
     pub fn identify(&mut self) -> &str {
         self.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()))
     }

@@ -1,6 +1,6 @@
 //! The steps of a task: `/v1/tasks/{id}/steps`.
 //!
-//! A request names the task and the fence of its attempt, and no worker. So any node serves it.
+//! A request identifies the task and the fencing token of its attempt, but not the worker, so any node can serve it.
 
 use std::time::Duration;
 
@@ -18,54 +18,56 @@ use crate::types::{Encoding, NewTask, Schema, Task, decoded, encoded};
 endpoints! {
     group "tasks";
 
-    /// List the steps of a task, in the order of their names.
+    /// List the steps of a task, sorted by name.
     LIST: Endpoint<Name, StepsQuery, Steps> = GET "/v1/tasks/{id}/steps", "listSteps";
 
-    /// Record the task that undoes a step, before the code of the step runs.
+    /// Register the undo task (compensation) of a step, before the step's code runs.
     UNDO: Endpoint<Name, Body<NewStepUndo>, ChangedStep> = POST "/v1/tasks/{id}/steps/undo", "addStepUndo", repeatable;
 
-    /// Store the value or the error of a step. The first one stays.
+    /// Store the value or the error of a step. If the step already has an outcome, that outcome is kept.
     STORE: Endpoint<Name, Body<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
 
-    /// Count a failed try of the code of a step, and let the step rest before the next one.
+    /// Record a failed try of a step, and delay its next try.
     RETRY: Endpoint<Name, Body<RetryStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/retry", "retryStep", repeatable;
 
-    /// Name the step that is to blame if the attempt fails now. A replay runs it again.
+    /// Identify the step that is responsible if the attempt fails at this point. A replay runs that step again.
     BLAME: Endpoint<Name, Body<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
 
-    /// Begin a sleep, or the wait for a signal or the first of several events. The first request fixes its end.
+    /// Start a sleep, a wait for a signal, or a wait for the first of several events. The first request sets the time
+    /// at which the wait expires.
     WAIT: Endpoint<Name, Body<NewStepWait>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/wait", "beginStepWait", repeatable;
 
-    /// Submit children of a step. Those that it has already are compared.
+    /// Submit the child tasks of a step. Children that already exist are compared with the request instead of being
+    /// submitted again.
     CHILDREN: Endpoint<Name, Body<NewStepChildren>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/children", "addStepChildren", repeatable;
 
-    /// End a sleep, also before it has begun, or let the wait for a signal time out.
+    /// Skip a sleep, even before it has started, or make a wait for a signal time out.
     SKIP: Endpoint<Name, Body<SkipStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/skip", "skipStep", repeatable;
 }
 
 query! {
     /// The query of [`LIST`].
     StepsQuery {
-        /// The page begins after this name.
+        /// Returns the items after this name.
         after: Option<String>,
-        /// Only the step with this name. The list is empty if there is none.
+        /// Selects only the step with this name. The list is empty if there is no such step.
         name: Option<String>,
-        /// `false` leaves the outputs out.
+        /// `false` omits the outputs.
         values: Option<bool>,
     }
 }
 
 rows!(Steps<Step> in steps, next |page, _| page.next.as_deref());
 
-/// One page of the steps of a task, in the order of their names.
+/// One page of the steps of a task, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Steps<T = Step> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The steps.
     pub steps: Vec<T>,
@@ -73,109 +75,110 @@ pub struct Steps<T = Step> {
     pub next: Option<String>,
 }
 
-/// A step after a request about it. The answer to a request with a fence has no dates.
+/// A step as it is after a request. If the request had a `fence`, the response contains no timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ChangedStep {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The step as it is stored. An earlier request may have decided it.
+    /// The stored step. Its outcome may come from an earlier request.
     pub step: Step,
 }
 
-/// A step of a task. Its dates (RFC 3339) are missing if the cluster does not know them.
+/// A step of a task. Its timestamps (RFC 3339) are absent if the cluster does not know them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Step {
-    /// Its name, which no other step of the task has.
+    /// The name of the step, which is unique within the task.
     pub name: String,
-    /// Its kind.
+    /// The type of the step.
     pub kind: StepKind,
-    /// Its position among the steps of the task, counted from 1.
+    /// The position of the step among the steps of the task, counted from 1.
     pub number: u32,
-    /// Its state.
+    /// The state of the step.
     pub state: StepState,
-    /// False if a client has sent its signal or skipped it, and no attempt has come to it.
+    /// False if a client has sent the signal or skipped the step, but no attempt has reached the step yet.
     pub is_reached: bool,
-    /// The number of the last attempt that has changed it. 0 if there is none, as after a replay.
+    /// The number of the last attempt that changed the step. It is 0 if no attempt has, for example after a replay.
     pub attempt: u32,
-    /// The date at which it began.
+    /// The time at which the step started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub began_at: Option<String>,
-    /// The date at which it ended.
+    /// The time at which the step finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<String>,
-    /// The date at which its wait ends at the latest.
+    /// The time at which the step's wait expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// The time from its beginning to its end.
+    /// The duration of the step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
-    /// The value of its code or of its signal, unless the answer leaves values out.
+    /// The value that the step returned, or the value of its signal. Absent if the response omits values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,
     /// The encoding of `output`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_encoding: Option<Encoding>,
-    /// The size of the value, also if the answer leaves it out.
+    /// The size of the value, even if the response omits the value itself.
     pub output_bytes: u64,
-    /// The error with which its code has failed for good.
+    /// The error with which the step failed permanently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The detail that was stored with the error, unless the answer leaves values out.
+    /// The detail that was stored with the error. Absent if the response omits values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_detail: Option<String>,
-    /// True if it has an undo task.
+    /// True if the step has an undo task.
     pub has_undo: bool,
-    /// The id of that undo task, such as `t42`, once it is submitted.
+    /// The id of the undo task, such as `t42`, once it has been submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undone_by: Option<String>,
-    /// True if that undo task has ended without a result, until a replay of it is done.
+    /// True if the undo task finished without a result. It becomes false when a replay of the undo task succeeds.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_failed_undo: bool,
-    /// Its children.
+    /// The child tasks of the step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children: Option<StepChildren>,
-    /// The signals, sleeps and steps with children, if it waits for the first of them.
+    /// If the step waits for the first of several events: the names of these signals, sleeps and steps with children.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub of: Vec<String>,
-    /// The name in `of` that came first. For a signal, `output` has its value.
+    /// The name in `of` whose event occurred first. If it is a signal, `output` contains the signal's value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub winner: Option<String>,
-    /// The wait with `of` that has taken this signal.
+    /// For a signal, the step that consumed it while waiting for the first of several events (see `of`).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub taken_by: Option<String>,
-    /// The number of its failed tries, if it has retries of its own and has used any.
+    /// The number of failed tries, if the step has its own retries and has used any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tries: Option<u32>,
-    /// The error of the last of those tries.
+    /// The error of the most recent failed try.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
-    /// True if it waits for the time of its next try.
+    /// True if the step is waiting for its retry delay to pass.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_resting: bool,
-    /// The keys that its effects have put or deleted, each as its 64-bit FNV-1a hash in 16 hexadecimal digits.
+    /// The keys that the step's effects have written or deleted. Each key is given as its 64-bit FNV-1a hash, in 16
+    /// hexadecimal digits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<String>,
-    /// True if an operator has drained the worker or its node. Only in the answer to a request with a fence.
+    /// True if an operator has drained the worker or its node. Included only if the request had a `fence`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_draining: bool,
 }
 
 words! {
-    /// The kind of a step.
+    /// The type of a step.
     StepKind {
-        /// Code of the handler.
+        /// A step that runs code in the handler.
         Run = "run",
-        /// A wait for a time.
+        /// A sleep.
         Sleep = "sleep",
-        /// A wait for a value from a client.
+        /// A wait for a signal, which is a value sent by a client.
         Signal = "signal",
-        /// A wait for children.
+        /// A wait for child tasks.
         Children = "children",
     }
 }
@@ -183,18 +186,18 @@ words! {
 words! {
     /// The state of a step.
     StepState {
-        /// The step has not ended.
+        /// The step has not finished.
         Pending = "pending",
-        /// The step has a value, or all its children have ended.
+        /// The step has a value, or all its children have finished.
         Done = "done",
-        /// The code of the step has failed for good.
+        /// The code of the step has failed permanently.
         Failed = "failed",
         /// The sleep has ended, or the wait for the signal has timed out.
         Elapsed = "elapsed",
     }
 }
 
-/// The children of a step. They are the tasks of a job, which has their results.
+/// The child tasks of a step. They form a job, from which you can read their results.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -204,59 +207,60 @@ pub struct StepChildren {
     pub job: String,
     /// The id of the job.
     pub job_id: u64,
-    /// The number of all children.
+    /// The total number of children.
     pub total: u64,
-    /// The number of those that are submitted.
+    /// The number of children that have been submitted.
     pub submitted: u64,
-    /// The number of those that wait.
+    /// The number of waiting children.
     pub pending: u64,
-    /// The number of those that run.
+    /// The number of running children.
     pub running: u64,
-    /// The number of those with a result.
+    /// The number of children that finished with a result.
     pub done: u64,
-    /// The number of those that have ended without a result.
+    /// The number of children that finished without a result.
     pub failed: u64,
-    /// The only child as its job lists it, if it has ended and has at most 64 KiB. Only in answers with values.
+    /// If the step has a single child: that child as its job lists it, provided that it has finished and its size is at
+    /// most 64 KiB. Absent if the response omits values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<Box<Task>>,
 }
 
-/// An obstacle at which a task pauses. A pause uses no retry, and undoes nothing.
+/// The problem that has paused a workflow. A pause does not use a retry, and does not undo any step.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct StepPause {
-    /// The name of the step. It is empty if the obstacle belongs to no step.
+    /// The name of the step. Empty if the problem does not belong to a step.
     pub step: String,
-    /// The obstacle, in words.
+    /// A human-readable description of the problem.
     pub why: String,
-    /// True if the task waits until a client resumes it. Otherwise it tries again within a minute.
+    /// True if the task waits until a client resumes it. Otherwise the task tries again within a minute.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_resume: bool,
 }
 
-/// A task that undoes a step, if the task of that step ends without a result.
+/// The undo task (compensation) of a step. It runs if the step's task finishes without a result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewStepUndo {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The name of the step: 1 to 128 bytes, without control characters.
     pub name: String,
-    /// The undo task. It has no once key, no limits, and waits for no time and no other task. `queue` is implied.
+    /// The undo task. It cannot have an idempotency key, limits, a start time or dependencies. `queue` is implied.
     pub task: NewTask,
 }
 
-/// The outcome of the code of a step: an output with effects, or an error.
+/// The outcome of a step: either an output with optional effects, or an error.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct StoreStep {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The name of the step: 1 to 128 bytes, without control characters.
     pub name: String,
@@ -266,60 +270,63 @@ pub struct StoreStep {
     /// The encoding of `output`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_encoding: Option<Encoding>,
-    /// Changes that are written together with the value, in the form of the lines of `TENURE_EFFECTS`.
+    /// Changes to keys and counters that are committed atomically with the value. Each has the format of a line in the
+    /// `TENURE_EFFECTS` file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Value>,
-    /// The error, if the code has failed for good. The first 4 KiB are kept.
+    /// The error, if the step has failed permanently. The first 4 KiB are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Any text from which the worker can make the same error again, such as its class, at most 16 KiB. A cluster
-    /// below version 9 does not keep it.
+    /// Any string from which the worker can reconstruct the error, such as the error's class, at most 16 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error_detail: Option<String>,
-    /// The time for which the code has run.
+    /// The time for which the step's code ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
 }
 
-/// A failed try of the code of a step, which another one follows.
+/// A failed try of a step that will be retried.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct RetryStep {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The name of the step: 1 to 128 bytes, without control characters.
     pub name: String,
-    /// The number of this try, from 1. It counts only if it is one more than the `tries` of the step.
+    /// The number of this try, counted from 1. The try is recorded only if this is one more than the step's current
+    /// `tries`, so a repeated request does not count twice.
     pub tries: u32,
-    /// Its error, whose beginning is kept.
+    /// The error of this try. A long error is truncated.
     pub error: String,
-    /// The time for which the step rests, at most 366 days. The default is 0.
+    /// The delay before the next try, at most 366 days. The default is 0.
     #[serde(default)]
     pub pause_ms: u64,
 }
 
-/// A sleep, or the wait for a signal. It lasts at most 366 days.
+/// A sleep, or a wait for a signal. It can last at most 366 days.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewStepWait {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The name of the step: 1 to 128 bytes, without control characters. Without `of`, also that of its signal.
+    /// The name of the step: 1 to 128 bytes, without control characters. Without `of`, this is also the name of the
+    /// signal.
     pub name: String,
     /// The event for which the step waits.
     #[serde(rename = "for")]
     pub event: AwaitedEvent,
-    /// With `signal`: 1 to 64 names of signals, sleeps and steps with children. The first of them ends the wait.
+    /// With `signal`: 1 to 64 names of signals, sleeps and steps with children. The wait ends as soon as the first of
+    /// them occurs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<Vec<String>>,
-    /// The time after which the wait ends. For a signal, the default is 365 days.
+    /// The duration after which the wait expires. For a signal, the default is 365 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
-    /// The date at which the wait ends, instead of `timeout_ms`, for example `2026-12-24T02:00:00+01:00`.
+    /// The time at which the wait expires, as an alternative to `timeout_ms`, for example `2026-12-24T02:00:00+01:00`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
 }
@@ -334,40 +341,42 @@ words! {
     }
 }
 
-/// Children of a step, with consecutive numbers. With the last one, the wait for all of them begins.
+/// A batch of consecutively numbered child tasks of a step. When the last child has been submitted, the step starts to
+/// wait for all children.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewStepChildren {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The name of the step: 1 to 128 bytes, without control characters.
     pub name: String,
-    /// The number of all children of the step, at most 100,000. It may be 0.
+    /// The total number of children of the step, from 0 to 100,000.
     pub total: u64,
-    /// The number of the first of these children. The numbers begin at 1, and have no gaps.
+    /// The number of the first child in this request. Children are numbered from 1, without gaps.
     pub first: u64,
-    /// Their tasks, at most 1000, with the rules for the tasks of a job. `queue` is implied.
+    /// The child tasks, at most 1000. The rules for the tasks of a job apply to them, and `queue` is implied.
     pub tasks: Vec<NewTask>,
-    /// The task that undoes the step. Only that of the first request counts.
+    /// The undo task of the step. Only the undo task in the first request is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub undo: Option<NewTask>,
 }
 
-/// The step that is to blame if an attempt fails: one whose code is about to run, or whose stored error ends it.
+/// The step that is responsible if an attempt fails. This is either a step whose code is about to run, or a step whose
+/// stored error ends the attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BlameStep {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The name of the step. It need not be stored.
+    /// The name of the step. The step does not have to be stored yet.
     pub name: String,
 }
 
-/// A wait to end at once.
+/// A sleep or a wait for a signal that is to end immediately.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -378,7 +387,7 @@ pub struct SkipStep {
 }
 
 impl Step {
-    /// Returns the answer for a record, with the dates that the calendar knows.
+    /// Returns the response for a record, with the dates that the calendar knows.
     #[must_use]
     pub fn new(record: &StepRecord, calendar: &Calendar) -> Self {
         let date = |time: Option<ClusterTime>| calendar.date_of(time?).and_then(date_text);
@@ -420,7 +429,7 @@ impl Step {
         step
     }
 
-    /// Returns the bytes of the value, if the answer has one.
+    /// Returns the bytes of the value, if the response has one.
     #[must_use]
     pub fn output(&self) -> Option<Vec<u8>> {
         decoded(self.output.as_deref(), self.output_encoding.as_ref())
@@ -454,7 +463,8 @@ impl StepPause {
 }
 
 impl NewStepWait {
-    /// Returns the end of the wait, if the request names one. Fails if it names two, or an invalid date.
+    /// Returns the time at which the wait expires, if the request has one. Fails if the request has both forms, or an
+    /// invalid timestamp.
     pub fn end(&self) -> Result<Option<When>, Diagnostic> {
         match (self.timeout_ms, &self.until) {
             (Some(_), Some(_)) => Err(Diagnostic::new(Code::Invalid, "give only one of `timeout_ms` and `until`")),

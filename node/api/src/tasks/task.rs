@@ -28,32 +28,32 @@ endpoints! {
 
     /// Submit a task.
     SUBMIT: Endpoint<(), Body<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
-        .header("Idempotency-Key", "The once key of the task.")
+        .header("Idempotency-Key", "The idempotency key of the task.")
         .with(traceparent)
         .with(super::parent::document)
-        .status(201, "The task is recorded.")
-        .status(200, "An earlier request has recorded the task with this once key.")
+        .status(201, "The task was created.")
+        .status(200, "A task with this idempotency key already exists.")
     };
 
-    /// Submit several tasks, all or none.
+    /// Submit several tasks atomically.
     SUBMIT_BATCH: Endpoint<(), Body<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
         .with(traceparent)
         .with(super::parent::document)
-        .status(201, "The tasks are recorded.")
-        .status(200, "Earlier requests have recorded all of them, with the same once keys.")
+        .status(201, "The tasks were created.")
+        .status(200, "Tasks with all of these idempotency keys already exist.")
     };
 
     /// List tasks, oldest first.
     LIST: Endpoint<(), TasksQuery, Tasks> = GET "/v1/tasks", "listTasks" {
         .order(&["after", "limit", "newest", "before", "state", "kind", "since", "since_date", "dead", "ended", "wait"])
-        .status(200, "A page of tasks. With conditions, it may be short or empty, and still have a successor.")
-        .answer::<EndedTasks>(200, "With `ended`: the tasks that have ended.")
+        .status(200, "A page of tasks. A filtered page may be short or empty even though more pages follow.")
+        .answer::<EndedTasks>(200, "With `ended`: the tasks that have finished.")
     };
 
     /// Read a task.
     GET: Endpoint<Name, TaskQuery, Task> = GET "/v1/tasks/{id}", "getTask";
 
-    /// Learn why a task waits, and why it had several attempts.
+    /// Explain why a task is waiting, and why it needed several attempts.
     EXPLAIN: Endpoint<Name, (), ExplainedTask> = GET "/v1/tasks/{id}/explain", "explainTask";
 
     /// Cancel a task.
@@ -61,10 +61,10 @@ endpoints! {
         .optional_body()
     };
 
-    /// Cancel those of these tasks that have not begun.
+    /// Cancel the given tasks, except for tasks that have already started.
     WITHDRAW: Endpoint<(), Body<WithdrawTasks>, WithdrawnTasks> = POST "/v1/tasks:withdraw", "withdrawTasks", repeatable;
 
-    /// Read the output of an attempt, also while it runs.
+    /// Read the output of an attempt, even while it is running.
     LOGS: Endpoint<Name, LogsQuery, Raw> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
         .other(200, "text/plain", "The output. `X-Offset` is the position of its first byte.")
     };
@@ -78,7 +78,7 @@ pub const ENDED: Endpoint<(), TasksQuery, EndedTasks> = LIST.answering();
 
 #[cfg(test)]
 fn traceparent(operation: &mut crate::openapi::Operation<'_>) {
-    let about = "The trace of the caller (W3C Trace Context). The attempts of the task become a part of it.";
+    let about = "The trace of the caller (W3C Trace Context). The attempts of the task join this trace.";
     operation.header("traceparent", about);
     operation.header("tracestate", "The data that tracing systems have added to that trace.");
 }
@@ -86,42 +86,42 @@ fn traceparent(operation: &mut crate::openapi::Operation<'_>) {
 query! {
     /// The query of [`LIST`].
     TasksQuery {
-        /// The page begins after this item.
+        /// Returns the items after this one.
         after: Option<TaskId>,
-        /// Newest first, and the page begins before this task.
+        /// Returns the tasks before this one, newest first.
         before: Option<TaskId>,
-        /// Newest first.
+        /// Sorts the tasks newest first.
         newest: bool,
-        /// The maximum number of items.
+        /// The maximum number of items to return.
         limit: Option<u32>,
-        /// Only tasks in these states, separated by commas: `waiting` (or `pending`), `running` (or `assigned`),
-        /// `done`, `failed`, `cancelled`, `lost`.
+        /// Selects only tasks in these states, separated by commas: `waiting` (or `pending`), `running` (or
+        /// `assigned`), `done`, `failed`, `cancelled`, `lost`.
         state: Option<String>,
-        /// Only tasks of this kind.
+        /// Selects only tasks of this task type.
         kind: Option<String>,
-        /// Only tasks that were submitted within this time.
+        /// Selects only tasks that were submitted within this period before the request.
         since: Option<Duration>,
-        /// Only tasks that were submitted at this date or later, such as `2026-12-24T02:00:00Z`.
+        /// Selects only tasks that were submitted at or after this time, such as `2026-12-24T02:00:00Z`.
         since_date: Option<String>,
-        /// Ids of tasks, separated by commas. The answer has those that have ended.
+        /// Task ids, separated by commas. The response contains the tasks in this list that have finished.
         ended: Option<String>,
-        /// With `ended`: the time to wait until one has ended, at most a minute.
+        /// With `ended`: the maximum time to wait for one of the tasks to finish, up to one minute.
         wait: Option<Duration>,
-        /// Only tasks that failed for good or were lost, and were not replayed.
+        /// Selects only dead tasks: tasks that failed permanently or were lost, and have not been replayed.
         dead: bool,
-        /// Only tasks that wait for an operator after a restore or a recovery.
+        /// Selects only held tasks, which wait for an operator after a restore or a recovery.
         held: bool,
-        /// Only the task with this once key. It cannot be combined with other conditions.
+        /// Selects the task with this idempotency key. Cannot be combined with other filters.
         once_key: Option<String>,
-        /// Only tasks of this job.
+        /// Selects only tasks of this job.
         job: Option<String>,
-        /// Only runs of this schedule.
+        /// Selects only runs of this schedule.
         schedule: Option<String>,
-        /// Only tasks whose `summary` contains this text. Not for the role `observer`.
+        /// Selects only tasks whose `summary` contains this string. Not available to the role `observer`.
         command: Option<String>,
-        /// Only the children of this task's steps.
+        /// Selects only the children that the steps of this task have submitted.
         parent: Option<TaskId>,
-        /// Only tasks that are not children of steps.
+        /// Selects only top-level tasks, which are not children of workflow steps.
         roots: bool,
     }
     ignores |query| if query.ended.is_some() { &["after", "before", "limit", "since", "since_date"] } else { &["wait"] }
@@ -145,7 +145,7 @@ rows!(EndedTasks<Task>);
 query! {
     /// The query of [`GET`].
     TaskQuery {
-        /// The time to wait for the end of the task, at most a minute.
+        /// The maximum time to wait for the task to finish, up to one minute.
         wait: Option<Duration>,
     }
 }
@@ -155,7 +155,7 @@ query! {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Tasks<T = Task> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The tasks, in the requested order.
     pub tasks: Vec<T>,
@@ -163,14 +163,14 @@ pub struct Tasks<T = Task> {
     pub next: Option<String>,
 }
 
-/// Those of the requested tasks that have ended.
+/// The requested tasks that have finished.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct EndedTasks<T = Task> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The tasks that have ended.
+    /// The tasks that have finished.
     pub tasks: Vec<T>,
     /// The ids of the tasks that do not exist, for example because their records have expired.
     pub missing: Vec<String>,

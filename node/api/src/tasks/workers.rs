@@ -1,4 +1,4 @@
-//! Programs that run tasks: `/v1/workers`.
+//! External workers, which are programs that run tasks over HTTP: `/v1/workers`.
 
 mod outcomes;
 mod polls;
@@ -20,73 +20,74 @@ use crate::types::Schema;
 endpoints! {
     group "workers";
 
-    /// List the workers outside of the nodes.
+    /// List the external workers.
     LIST: Endpoint<(), PageQuery, Workers> = GET "/v1/workers", "listWorkers";
 
-    /// Register a program that runs tasks, or move it to this node.
+    /// Register an external worker, or move a registered worker to this node.
     REGISTER: Endpoint<(), Body<NewWorker>, RegisteredWorker> = POST "/v1/workers", "registerWorker", repeatable {
         .status(201, "The worker must send a request to this node at least every `ttl_ms`.")
     };
 
-    /// Get attempts, as soon as there are any.
+    /// Poll for attempts. The request returns as soon as any are available.
     POLL: Endpoint<Name, Body<PollTasks>, PolledTasks> = POST "/v1/workers/{id}/poll", "pollTasks", repeatable {
         .header(
             "Idempotency-Key",
-            "A repeated poll with the same key gets the same attempts. Change it after each answer.",
+            "A repeated poll with the same key gets the same attempts. Use a new key after each response.",
         )
     };
 
-    /// Report progress, and learn which attempts must stop.
+    /// Send a heartbeat with progress reports, and find out which attempts must stop.
     HEARTBEAT: Endpoint<Name, Body<WorkerHeartbeat>, WorkerOrders> =
         POST "/v1/workers/{id}/heartbeat", "sendHeartbeat", repeatable;
 
-    /// Send a result; 409 says why it came too late.
+    /// Report the result of an attempt. Returns 409 with the reason if the result is too late.
     COMPLETE: Endpoint<Name, Body<CompleteAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/complete", "completeAttempt", repeatable;
 
-    /// Send several results without effects.
+    /// Report several results that have no effects.
     RESULTS: Endpoint<Name, Body<AttemptResults>, RecordedResults> =
         POST "/v1/workers/{id}/results", "sendResults", repeatable;
 
-    /// Hand back an attempt that has ended through no fault of its task.
+    /// Hand back an attempt that was interrupted through no fault of its task.
     RELEASE: Endpoint<Name, Body<ReleaseAttempt>, ChangedWorker> =
         POST "/v1/workers/{id}/release", "releaseAttempt", repeatable;
 
-    /// Report a failure; 409 says why it came too late.
+    /// Report the failure of an attempt. Returns 409 with the reason if the report is too late.
     FAIL: Endpoint<Name, Body<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
 
-    /// End an attempt that waits, pauses or begins anew, without using a retry; 409 says why it came too late.
+    /// Suspend an attempt whose workflow waits, pauses or restarts, without using a retry. Returns 409 with the reason
+    /// if the request is too late.
     SUSPEND: Endpoint<Name, Body<SuspendAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/suspend", "suspendAttempt", repeatable;
 
-    /// Store the state with which the next attempt begins.
+    /// Store a checkpoint from which the next attempt can resume.
     CHECKPOINT: Endpoint<Name, Body<NewCheckpoint>, ChangedWorker> =
         POST "/v1/workers/{id}/checkpoint", "storeCheckpoint", repeatable;
 
-    /// Name the task for which an attempt waits, so that a deadlock is reported.
+    /// Report the task for which an attempt is waiting, so that deadlocks can be detected.
     WAIT: Endpoint<Name, Body<AttemptWait>, ChangedWorker> = POST "/v1/workers/{id}/wait", "reportWait", repeatable;
 
-    /// Record a task that runs if the attempt ends without a result.
+    /// Register an undo task (compensation), which runs if the attempt ends without a result.
     UNDO: Endpoint<Name, Body<NewUndo>, ChangedWorker> = POST "/v1/workers/{id}/undo", "addUndo", repeatable;
 
-    /// Add output of an attempt that runs.
+    /// Append to the log of a running attempt.
     LOG: Endpoint<Name, Body<NewOutput>, ChangedWorker> = POST "/v1/workers/{id}/log", "addOutput", repeatable;
 
-    /// Take no more attempts, except for waiting parents.
+    /// Drain a worker, so that it gets no new attempts, except for the attempts that its waiting parent tasks need.
     DRAIN: Endpoint<Name, (), ChangedWorker> = POST "/v1/workers/{id}/drain", "drainWorker", repeatable;
 
-    /// Unregister a worker, and hand all its attempts back.
+    /// Unregister a worker, and hand back all its attempts.
     REMOVE: Endpoint<Name, (), ChangedWorker> = DELETE "/v1/workers/{id}", "removeWorker";
 }
 
 rows!(Workers<Worker> in workers, next |page, _| page.next.as_deref());
 
-/// One page of the workers outside of the nodes, in the order of their ids.
+/// One page of the external workers, sorted by id.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Workers<T = Worker> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The workers.
     pub workers: Vec<T>,
@@ -94,49 +95,51 @@ pub struct Workers<T = Worker> {
     pub next: Option<String>,
 }
 
-/// A worker outside of the nodes.
+/// An external worker: a program that runs tasks over HTTP.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Worker {
-    /// Its public id.
+    /// The public id of the worker.
     pub id: String,
-    /// Its name.
+    /// The name of the worker.
     pub name: String,
-    /// The name of its machine, if it has told it.
+    /// The name of the worker's machine, if the worker reported it.
     pub host: Option<String>,
-    /// Its process id, if it has told it.
+    /// The process id of the worker, if the worker reported it.
     pub pid: Option<u32>,
-    /// The kinds of task that it runs.
+    /// The task types that the worker runs.
     pub kinds: Vec<String>,
-    /// Its labels, including those of its node.
+    /// The labels of the worker, including the labels of its node.
     pub labels: BTreeMap<String, String>,
-    /// The number of attempts that it takes at the same time. It is 0 while it ends or does not poll.
+    /// The number of attempts that the worker runs concurrently. It is 0 while the worker is shutting down or is not
+    /// polling.
     pub slots: u32,
-    /// The number of attempts that it has.
+    /// The number of attempts that are assigned to the worker.
     pub assigned: u32,
-    /// The amounts that it offers, by name. Memory is in bytes.
+    /// The resources that the worker offers, by name. Memory is in bytes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The amounts that its attempts hold, without the processors that waiting parents lend.
+    /// The resources that the worker's attempts have reserved, excluding the CPUs that waiting parent tasks lend to
+    /// other tasks.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub used: BTreeMap<String, u64>,
-    /// True if an operator has drained it or its node.
+    /// True if an operator has drained the worker or its node.
     pub is_drained: bool,
-    /// Its session, such as `s42`.
+    /// The session of the worker, such as `s42`.
     pub session: String,
-    /// The id of the node through which it works.
+    /// The id of the node to which the worker is connected.
     pub node: String,
     /// The name of that node.
     pub label: String,
 }
 
-/// The answer to a request that changes only the worker.
+/// The response to a request that changes only the worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ChangedWorker {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the worker.
     pub worker: String,

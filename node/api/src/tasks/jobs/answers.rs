@@ -1,4 +1,4 @@
-//! The answers about jobs.
+//! The responses about jobs.
 
 use std::collections::BTreeMap;
 
@@ -6,74 +6,76 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Hook, Schema, Task, TaskState};
 
-/// A job and its progress. Fields that end with `_at` are dates (RFC 3339).
+/// A job and its progress. Fields that end with `_at` are timestamps (RFC 3339).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Job {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The name of the job.
     pub name: String,
-    /// The id of the job. A later job with the same name has another one.
+    /// The id of the job. A later job with the same name gets a different id.
     pub id: u64,
     /// The signature with which the job was created.
     pub signature: String,
-    /// A short text for people, such as the command. Empty for observers.
+    /// A short human-readable description, such as the command. Empty for the role `observer`.
     pub description: String,
-    /// The kinds of its tasks and of their hooks. A client can retry the job only if it may submit all of them.
+    /// The task types of the job's tasks and their hooks. A client can retry the job only if it is allowed to submit
+    /// all of these types.
     pub kinds: Vec<String>,
     /// The state of the job.
     pub state: JobState,
-    /// True if the job has all its tasks.
+    /// True if all tasks have been added to the job.
     pub is_closed: bool,
-    /// True if the job has ended. Only a retry starts it again.
+    /// True if the job has finished. Only a retry starts it again.
     pub has_ended: bool,
     /// The reason why the job was cancelled or has stopped.
     pub message: Option<String>,
     /// The number of tasks that were added.
     pub total: u64,
-    /// The number of tasks that the job has when it is closed, if that is known.
+    /// The number of tasks that the job will have when it is closed, if that is known.
     pub expected_tasks: Option<u64>,
-    /// The number of tasks that wait.
+    /// The number of waiting tasks.
     pub waiting: u64,
-    /// The number of tasks that run.
+    /// The number of running tasks.
     pub running: u64,
-    /// The number of tasks that have a result.
+    /// The number of tasks that finished successfully.
     pub done: u64,
-    /// The number of tasks that have failed for good.
+    /// The number of tasks that have failed permanently.
     pub failed: u64,
     /// The number of cancelled tasks.
     pub cancelled: u64,
-    /// The number of tasks that may or may not have run, and must not run twice.
+    /// The number of lost tasks. These are at-most-once tasks that may or may not have run.
     pub lost: u64,
-    /// The number of tasks that end in a second, if it is known.
+    /// The number of tasks that finish per second, if it is known.
     pub per_second: Option<f64>,
-    /// The time that the remaining tasks take at this rate.
+    /// The estimated time that the remaining tasks need at this rate.
     pub left_ms: Option<u64>,
-    /// The date at which the job was created.
+    /// The time at which the job was created.
     pub created_at: Option<String>,
-    /// The date at which the job ended.
+    /// The time at which the job finished.
     pub ended_at: Option<String>,
-    /// The date at which the ended job will be removed.
+    /// The time at which the finished job will be removed.
     pub expires_at: Option<String>,
-    /// True if no task starts until the job is resumed. `state` does not show this.
+    /// True if the job is paused, so that no task starts until it is resumed. A pause does not change `state`.
     pub is_paused: bool,
-    /// The priority that replaces those of its tasks, if one was set.
+    /// The priority of the job, if one was set. It overrides the priorities of the job's tasks.
     pub priority: Option<i32>,
-    /// The number of tasks that may run at the same time.
+    /// The maximum number of tasks that may run concurrently.
     pub max_running: Option<u32>,
-    /// The number of failed or lost tasks at which the job cancels those that wait.
+    /// The number of failed or lost tasks at which the job cancels its waiting tasks.
     pub max_failures: Option<u64>,
-    /// The time for which the job and its results are kept after its end.
+    /// The retention period: how long the job and its results are kept after it has finished.
     pub keep_ms: u64,
-    /// The task that is submitted if the job ends with failures.
+    /// The failure hook: the task that is submitted if the job finishes with failures.
     pub on_failure: Option<Hook>,
-    /// The id of the task that `on_failure` has submitted last, such as `t42`.
+    /// The id of the most recent task that was submitted for `on_failure`, such as `t42`.
     pub last_hook: Option<String>,
-    /// The id of the first task that has not ended. In a page of tasks, those before `from` do not count.
+    /// The id of the first unfinished task. In a page of tasks, the tasks before `from` are not considered.
     pub first_unfinished: Option<String>,
-    /// The id of the task whose children its tasks are, if a step owns the job. Only that task changes and removes it.
+    /// The id of the parent task, if the job holds the children of a workflow step. Only the parent can change or
+    /// remove such a job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -81,27 +83,27 @@ pub struct Job {
 words! {
     /// The state of a job.
     JobState {
-        /// More tasks may be added. Those that the job has are already being run.
+        /// More tasks can be added. The tasks that were added so far are already being run.
         Open = "open",
-        /// The job has all its tasks, and some have not ended.
+        /// All tasks have been added, and some have not finished.
         Running = "running",
-        /// The job was cancelled or has too many failures, and some tasks have not stopped.
+        /// The job was cancelled or has too many failures, and some tasks have not stopped yet.
         Stopping = "stopping",
         /// All tasks are done.
         Done = "done",
-        /// The job has ended, and some tasks have no result or were never added.
+        /// The job has finished, and some tasks have no result or were never added.
         Failed = "failed",
-        /// The job has ended because it was cancelled.
+        /// The job has finished because it was cancelled.
         Cancelled = "cancelled",
     }
 }
 
-/// One page of the list of jobs, in the order of their names.
+/// One page of the list of jobs, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(bound = "T: Default + Serialize + schemars::JsonSchema"))]
 #[serde(default)]
 pub struct Jobs<T = Job> {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The jobs.
     pub jobs: Vec<T>,
@@ -109,16 +111,16 @@ pub struct Jobs<T = Job> {
     pub next: Option<String>,
 }
 
-/// A job after a retry.
+/// The result of retrying a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RetriedJob {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The number of tasks that run again.
     pub retried: u64,
-    /// The value of `after` for the next portion, if there is one.
+    /// The value of `after` for the next request, if more tasks remain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
     /// The job.
@@ -130,14 +132,14 @@ pub struct RetriedJob {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The job, at the same moment as its tasks.
+    /// The job, read at the same moment as the tasks.
     pub job: Job,
     /// The tasks, each with its `number` and its `summary`.
     pub tasks: Vec<Task>,
-    /// The value of `from` for the next page, if there may be more tasks. With `ended`, this includes tasks that an
-    /// open job does not have yet.
+    /// The value of `from` for the next page, if there may be more tasks. With `ended`, this includes tasks that have
+    /// not been added to an open job yet.
     pub next: Option<u64>,
 }
 
@@ -146,22 +148,23 @@ pub struct JobTasks {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobFailures {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The groups, the largest first. At most 100.
+    /// The groups, largest first. At most 100 groups are listed.
     pub groups: Vec<JobFailureGroup>,
     /// The number of failed and lost tasks that are in none of these groups. At most 10,000 tasks are examined.
     pub others: u64,
 }
 
-/// Tasks of a job whose errors differ only in numbers, paths and quoted texts. Exit codes do separate groups.
+/// Tasks of a job whose errors differ only in numbers, paths and quoted strings. Errors with different exit codes are
+/// in different groups.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobFailureGroup {
     /// `failed` or `lost`.
     pub state: TaskState,
-    /// The error with `…` in the place of numbers, paths and quoted texts. Empty for lost tasks.
+    /// The error message, with numbers, paths and quoted strings replaced by `…`. Empty for lost tasks.
     pub pattern: String,
     /// The error of the first task, at most 300 characters.
     pub example: String,
@@ -169,71 +172,75 @@ pub struct JobFailureGroup {
     pub task: String,
     /// The number of tasks.
     pub count: u64,
-    /// The numbers of the first tasks in the job, at most 10.
+    /// The numbers that the first tasks of the group have in the job. At most 10 are listed.
     pub numbers: Vec<u64>,
-    /// The line of each of these tasks, or its number if it has none.
+    /// The input line number of each of these tasks, or the task's number in the job if it has no line.
     pub lines: Vec<u64>,
 }
 
-/// The amounts that the tasks of a job ask for, and the usage of its commands that are done or have failed.
+/// The resources that the tasks of a job request, and the measured usage of the job's commands that are done or have
+/// failed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct JobUsage {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The processor time in milliseconds, if it is known for any command.
+    /// The CPU time in milliseconds, if it is known for any command.
     pub cpu_ms: Option<JobDistribution>,
-    /// The peak memory in bytes, if it is known for any command. Short peaks are missed, so these are lower bounds.
+    /// The peak memory in bytes, if it is known for any command. Short peaks can be missed, so the values are lower
+    /// bounds.
     pub peak_memory: Option<JobDistribution>,
-    /// True if only some tasks were examined: at most 1000, spread over the job. The maxima then include up to 1000
-    /// failed tasks, too.
+    /// True if only a sample of at most 1000 tasks, spread over the job, was examined. The maximum values then also
+    /// take up to 1000 failed tasks into account.
     pub is_sample: bool,
-    /// The number of examined tasks in any state. A large job has more tasks.
+    /// The number of tasks that were examined, in any state. For a large job, this is less than its number of tasks.
     pub examined: u64,
-    /// The largest amount of each resource that an examined task asks for, with at most 19 names. The amounts may be
-    /// those of different tasks.
+    /// The largest amount of each resource that any examined task requests, for at most 19 resources. The amounts may
+    /// come from different tasks.
     pub largest_asked: BTreeMap<String, u64>,
-    /// The largest limit of memory that an examined task has exceeded, in bytes, if any was killed for that.
+    /// The largest memory limit that an examined task exceeded, in bytes, if any task was killed for exceeding its
+    /// limit.
     pub exceeded_limit: Option<u64>,
 }
 
-/// The outputs of a job that are too large for their results. Stdout and stderr are a file each.
+/// Statistics about the outputs of a job that are stored in files, because they are too large for the task results.
+/// Stdout and stderr each count as one file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct JobOutputs {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The number of files that the examined tasks name.
+    /// The number of output files that the examined tasks refer to.
     pub files: u64,
-    /// The number of those that a client has saved. They count neither for `one_copy` nor for `missing`.
+    /// The number of files that a client has saved. These files are not counted in `one_copy` or `missing`.
     pub delivered: u64,
-    /// The number of those that only one node has.
+    /// The number of files that exist on only one node.
     pub one_copy: u64,
-    /// The number of those that neither the store nor a node that answers has.
+    /// The number of files that are neither in the store nor on a reachable node.
     pub missing: u64,
-    /// The number of examined tasks, from the first one on.
+    /// The number of tasks that were examined, starting with the first task of the job.
     pub examined: u64,
-    /// True if two seconds were not enough to examine all ended tasks.
+    /// True if not all finished tasks could be examined within two seconds.
     pub is_sample: bool,
 }
 
-/// The distribution of one measure over the commands of a job.
+/// The distribution of one measurement over the commands of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct JobDistribution {
-    /// The number of examined commands for which the measure is known.
+    /// The number of examined commands for which the measurement is known.
     pub count: u64,
-    /// The smallest value that half of them do not exceed.
+    /// The median: the smallest value that half of the commands do not exceed.
     pub median: u64,
-    /// The smallest value that 90% of them do not exceed.
+    /// The 90th percentile: the smallest value that 90% of the commands do not exceed.
     pub p90: u64,
-    /// The greatest value.
+    /// The maximum value.
     pub max: u64,
 }
 

@@ -19,7 +19,7 @@ endpoints! {
     /// Read the progress of a job.
     GET: Endpoint<Name, JobQuery, Job> = GET "/v1/jobs/{name}", "getJob";
 
-    /// Create a job. An existing one is compared with the request, and does not change.
+    /// Create a job. If the job already exists, it is compared with the request and left unchanged.
     OPEN: Endpoint<Name, Body<NewJob>, Job> = PUT "/v1/jobs/{name}", "openJob", repeatable {
         .optional_body()
     };
@@ -30,12 +30,13 @@ endpoints! {
     /// Change settings of a job.
     CONFIGURE: Endpoint<Name, Body<ConfigureJob>, Job> = POST "/v1/jobs/{name}/settings", "configureJob", repeatable;
 
-    /// Add tasks to a job, all or none. Those that it has already are compared.
+    /// Add tasks to a job atomically. Tasks that the job already has are compared with the request instead of being
+    /// added again.
     ADD: Endpoint<Name, Body<NewJobTasks>, Job> = POST "/v1/jobs/{name}/tasks", "addJobTasks", repeatable {
         .with(super::parent::document)
     };
 
-    /// Declare that a job has all its tasks.
+    /// Close a job, which declares that all its tasks have been added.
     CLOSE: Endpoint<Name, Body<CloseJob>, Job> = POST "/v1/jobs/{name}/close", "closeJob", repeatable;
 
     /// Run the failed and cancelled tasks of a job again.
@@ -43,24 +44,24 @@ endpoints! {
         .optional_body()
     };
 
-    /// Cancel the tasks of a job that have not ended.
+    /// Cancel the unfinished tasks of a job.
     CANCEL: Endpoint<Name, Body<CancelJob>, Job> = POST "/v1/jobs/{name}/cancel", "cancelJob", repeatable {
         .optional_body()
     };
 
-    /// List the tasks of a job with their results, in the order of their numbers.
+    /// List the tasks of a job with their results, sorted by number.
     TASKS: Endpoint<Name, JobTasksQuery, JobTasks> = GET "/v1/jobs/{name}/tasks", "listJobTasks";
 
-    /// List the failed and lost tasks of a job in groups with the same error.
+    /// List the failed and lost tasks of a job, grouped by error.
     FAILURES: Endpoint<Name, (), JobFailures> = GET "/v1/jobs/{name}/failures", "groupJobFailures";
 
-    /// Read the amounts that a job asks for, and the processor time and the peak memory of its ended commands.
+    /// Read the resources that a job requests, and the CPU time and peak memory of its finished commands.
     USAGE: Endpoint<Name, (), JobUsage> = GET "/v1/jobs/{name}/usage", "getJobUsage";
 
-    /// Count the outputs of a job that are stored in files, and those with one copy or none.
+    /// Count the output files of a job, including the files that are missing or have only one copy.
     OUTPUTS: Endpoint<Name, (), JobOutputs> = GET "/v1/jobs/{name}/outputs", "getJobOutputs";
 
-    /// Declare that the outputs of tasks are saved elsewhere, so that their files may give way. Needs cluster version 9.
+    /// Declare that the outputs of tasks have been saved elsewhere, so that their files can be evicted.
     DELIVER: Endpoint<Name, Body<DeliverJobTasks>, Job> = POST "/v1/jobs/{name}/deliver", "deliverJobTasks", repeatable;
 }
 
@@ -69,9 +70,10 @@ rows!(Jobs<Job> in jobs, next |page, _| page.next.as_deref());
 query! {
     /// The query of [`GET`].
     JobQuery {
-        /// The request is refused if the job has another id.
+        /// The expected id of the job. The request is rejected if the job has a different id, for example because it
+        /// was removed and created again.
         id: Option<u64>,
-        /// The time to wait for the end of the job, at most a minute.
+        /// The maximum time to wait for the job to finish, up to one minute.
         wait: Option<Duration>,
     }
 }
@@ -79,7 +81,8 @@ query! {
 query! {
     /// The query of [`REMOVE`].
     JobIdQuery {
-        /// The request is refused if the job has another id.
+        /// The expected id of the job. The request is rejected if the job has a different id, for example because it
+        /// was removed and created again.
         id: Option<u64>,
     }
 }
@@ -87,21 +90,24 @@ query! {
 query! {
     /// The query of [`TASKS`].
     JobTasksQuery {
-        /// The request is refused if the job has another id.
+        /// The expected id of the job. The request is rejected if the job has a different id, for example because it
+        /// was removed and created again.
         id: Option<u64>,
-        /// The number at which the page begins. The default is 1.
+        /// The number of the first task to return. The default is 1.
         from: Option<u64>,
-        /// The maximum number of items: 100 by default, at most 1000. A page with large results has fewer.
+        /// The maximum number of items: 100 by default, at most 1000. Fewer are returned if the results are large.
         limit: Option<u32>,
-        /// The page ends before the first task that has not ended.
+        /// Stops before the first task that has not finished.
         ended: bool,
-        /// With `ended`: the time to wait until the page has a task, or the job has ended. At most a minute.
+        /// With `ended`: the maximum time to wait until there is a task to return or the job has finished, up to one
+        /// minute.
         wait: Option<Duration>,
-        /// Only tasks that have failed or are lost. Not with `ended`.
+        /// Selects only failed and lost tasks. Cannot be combined with `ended`.
         failed: bool,
-        /// Leaves the outputs out.
+        /// Omits the outputs.
         brief: bool,
-        /// Adds inputs and headers, for a client that may submit such tasks. A page with large inputs has fewer items.
+        /// Includes inputs and headers, if the client is allowed to submit such tasks. Fewer items are returned if the
+        /// inputs are large.
         inputs: bool,
     }
 }

@@ -7,65 +7,71 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{ChangedOptions, Encoding, NewTask};
 
-/// A job to create, or to continue.
+/// A job to create, or an existing job whose upload is to be resumed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewJob {
-    /// A hash or a version of all that must not change between two uploads. An existing job must have the same.
+    /// A hash or version string that identifies everything that must not change between two uploads of the job. If the
+    /// job already exists, it must have the same signature.
     #[serde(default)]
     pub signature: String,
-    /// A short text for people, such as the command.
+    /// A short human-readable description, such as the command.
     #[serde(default)]
     pub description: String,
-    /// The exact number of tasks. The job is refused at once if they do not fit into the quota.
+    /// The exact number of tasks. If they would not fit into the quota, the job is rejected immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_tasks: Option<u64>,
-    /// An estimate of their size together: the kinds, the inputs, and the first 250 bytes of each input once more.
+    /// An estimate of the total size of the tasks. Add up the task type names and the inputs, and count the first 250
+    /// bytes of each input twice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_bytes: Option<u64>,
-    /// The settings of a new job. An existing one keeps its own.
+    /// The settings for a new job. An existing job keeps its current settings.
     #[serde(default)]
     pub settings: NewJobSettings,
 }
 
-/// Settings to give to a job.
+/// The settings of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewJobSettings {
-    /// The number of tasks that may run at the same time. By default, only the workers limit it.
+    /// The maximum number of tasks that may run concurrently. By default, only the capacity of the workers limits it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_running: Option<u32>,
-    /// The number of failed or lost tasks at which the job cancels those that wait. By default, it goes on.
+    /// The number of failed or lost tasks at which the job cancels its waiting tasks. By default, the job continues
+    /// however many tasks fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failures: Option<u64>,
-    /// The time for which the job and its results are kept after its end. The default is three days.
+    /// The retention period: how long the job and its results are kept after it has finished. The default is three
+    /// days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
-    /// A task that is submitted once if the job ends with failures.
+    /// The failure hook: a task that is submitted once if the job finishes with failures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<NewTask>,
-    /// True pauses the job: its running tasks go on, and no other starts. False resumes it. Needs cluster version 9.
+    /// True pauses the job: running tasks continue, but no further task starts. False resumes the job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_paused: Option<bool>,
-    /// The priority that replaces that of its unfinished, later and retried tasks. Needs cluster version 9.
+    /// A priority that overrides the priority of the job's unfinished tasks, and of tasks that are added or retried
+    /// later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
 }
 
-/// A change of the settings of a job. A setting that is not named stays.
+/// A change to the settings of a job. Settings that are not mentioned keep their values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ConfigureJob {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The settings that get a new value.
+    /// The settings to change, with their new values.
     #[serde(default)]
     pub set: NewJobSettings,
-    /// The settings that return to their defaults, unless `set` has them.
+    /// The settings to reset to their defaults. A setting that also appears in `set` gets the value from `set`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clear: Vec<JobSetting>,
 }
@@ -73,13 +79,13 @@ pub struct ConfigureJob {
 words! {
     /// The name of a setting of a job.
     JobSetting {
-        /// The number of tasks that may run at the same time.
+        /// The maximum number of tasks that may run concurrently.
         MaxRunning = "max_running",
         /// The number of failures at which the job stops.
         MaxFailures = "max_failures",
-        /// The time for which the job is kept.
+        /// The retention period of the job.
         Keep = "keep_ms",
-        /// The hook.
+        /// The failure hook.
         OnFailure = "on_failure",
     }
 }
@@ -89,69 +95,74 @@ words! {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewJobTasks {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of the first of these tasks. The numbers of a job begin at 1, and have no gaps.
+    /// The number of the first task in this request. The tasks of a job are numbered from 1, without gaps.
     pub first: u64,
     /// The tasks, at least 1 and at most 1000.
     pub tasks: Vec<NewTask>,
-    /// If the tasks are made from a file: the line of each. The command line names the tasks by them.
+    /// If the tasks were created from a file, the source line of each task. The CLI uses these lines to identify the
+    /// tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<NewJobLine>,
 }
 
-/// The line of a file from which a task is made.
+/// The line of a file from which a task was created.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewJobLine {
-    /// Its number in the file, counted from 1. A later task has a later line.
+    /// The line number, counted from 1. Line numbers must increase from task to task.
     pub number: u64,
-    /// Its text, at most 4096 bytes.
+    /// The content of the line, at most 4096 bytes.
     pub text: String,
     /// The encoding of `text`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text_encoding: Option<Encoding>,
 }
 
-/// The end of the upload of a job.
+/// A request to close a job after all its tasks have been added.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CloseJob {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The number of all tasks. The request is refused if the job has more or fewer.
+    /// The total number of tasks. The request is rejected if the job has a different number of tasks.
     pub total: u64,
 }
 
-/// The tasks of a job to run again. By default, these are the failed and the cancelled ones.
+/// Selects the tasks of a job to run again. By default, the failed and cancelled tasks are selected.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RetryJob {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// Includes lost tasks. They may have run, and were not allowed to run twice.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub lost: bool,
-    /// Only the tasks with these numbers, even if they are done. At most 1000.
+    /// Selects only the tasks with these numbers, even if they are done. You can list at most 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub numbers: Option<Vec<u64>>,
-    /// The ids of the tasks with these `numbers`. From cluster version 9, a number with a newer task does not run again.
+    /// The ids of the tasks in `numbers`. If a number already belongs to a newer task, it is not retried again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tasks: Option<Vec<String>>,
-    /// Retries only a portion of the tasks after this number. Begin with 0, and go on with `next` of the answer. Without
-    /// it, the request lasts until all tasks are written.
+    /// Retries one batch of the tasks after this number. Start with 0, and then pass the value of `next` from each
+    /// response. Without this field, the request does not return until all tasks are written.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
-    /// Amounts that replace those of these tasks, such as more `memory`. 0 removes one, and the others stay.
+    /// New resource amounts for the tasks, for example more `memory`. An amount of 0 removes that resource, and
+    /// resources that are not listed are kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// Further options that replace those of these tasks. Needs cluster version 9.
+    /// Other options to change for the retried tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<ChangedOptions>,
 }
@@ -162,19 +173,21 @@ pub struct RetryJob {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DeliverJobTasks {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The ids of the tasks, at most 1000. Those that have not ended, or are not in the job, are ignored.
+    /// The ids of the tasks, at most 1000. Tasks that have not finished or do not belong to the job are ignored.
     pub tasks: Vec<String>,
 }
 
-/// The cancellation of a job.
+/// A request to cancel a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CancelJob {
-    /// The request is refused if the job has another id.
+    /// The expected id of the job. The request is rejected if the job has a different id, for example because it was
+    /// removed and created again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
 }

@@ -8,77 +8,80 @@ use serde_json::value::RawValue;
 
 use crate::types::{ChangedOptions, Delivery, Missed, NewTask, Overlap};
 
-/// A change of the settings of a schedule. A setting that is not named stays. Needs cluster version 9.
+/// A change to the settings of a schedule. Settings that are not mentioned keep their values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ConfigureSchedule {
-    /// The settings that get a new value.
+    /// The settings to change, with their new values.
     #[serde(default)]
     pub set: ScheduleSettings,
-    /// The settings that return to their defaults, before `set` is applied.
+    /// The settings to reset to their defaults. They are reset before `set` is applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clear: Vec<ScheduleSetting>,
 }
 
-/// Settings to give to a schedule.
+/// New values for the settings of a schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleSettings {
-    /// The dates as a cron expression. The time zone stays; after an interval, it is `UTC`.
+    /// The cron expression that defines the scheduled times. The time zone is kept. If the schedule had an interval
+    /// before, the time zone is `UTC`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,
-    /// The time zone of the expression.
+    /// The time zone of the cron expression.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The time between two dates, instead of `cron`.
+    /// The interval between runs, as an alternative to `cron`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every_ms: Option<u64>,
-    /// The effect of a date while the task of an earlier one has not ended.
+    /// The policy for a run that is due before the previous run has finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
-    /// The effect of dates that were missed.
+    /// The policy for runs that were missed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missed: Option<Missed>,
-    /// The kind of the task. The input stays, unless it is a command.
+    /// The task type. The input is kept, unless it is a command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The whole input of the task as a JSON value.
+    /// The complete input of the task, as a JSON value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
-    /// The whole input of the task as text, instead of `payload`.
+    /// The complete input of the task as a string, as an alternative to `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
-    /// Parts of the input of an `exec` task: an object with `command`, `folder` or `env`. Other variables stay. A hook
-    /// that is a command gets the variables, too.
+    /// The parts of an `exec` task's input to change: an object with `command`, `folder` or `env`. Environment
+    /// variables that are not listed are kept. If the hook is a command, it receives the environment variables too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exec: Option<Box<RawValue>>,
-    /// The guarantee about the number of runs. Another one resets the number of retries.
+    /// The delivery guarantee. Changing it resets the number of retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery: Option<Delivery>,
-    /// The time after which each run starts.
+    /// The delay before each run starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_in_ms: Option<u64>,
-    /// The time within which each run must end.
+    /// The time within which each run must finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_in_ms: Option<u64>,
-    /// Of all tasks with the same value, one runs at a time.
+    /// A mutual exclusion key: tasks with the same value run one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub one_per: Option<String>,
-    /// The time for which an attempt goes on without a master.
+    /// The time for which an attempt keeps running while the cluster has no master.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
-    /// The further options of the task.
+    /// Other options of the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub options: Option<ChangedOptions>,
-    /// The whole hook. A command gets those variables of the task that it does not set itself.
+    /// The complete failure hook. A hook that is a command inherits the task's environment variables, except for the
+    /// variables that it sets itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<NewTask>,
-    /// Further limits under which the task runs.
+    /// Additional concurrency and rate limits for the task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<String>,
-    /// Amounts that each attempt takes of its worker. 0 removes one, and the others stay.
+    /// The resources that each attempt reserves on its worker. An amount of 0 removes that resource, and resources that
+    /// are not listed are kept.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
     /// Accepts `kind` even if no worker has a handler for it.
@@ -89,57 +92,57 @@ pub struct ScheduleSettings {
 words! {
     /// The name of a setting of a schedule.
     ScheduleSetting {
-        /// The effect of a date during an earlier run.
+        /// The policy for overlapping runs.
         Overlap = "overlap",
-        /// The effect of missed dates.
+        /// The policy for missed runs.
         Missed = "missed",
-        /// The input of a task that is no command.
+        /// The input of a task that is not a command.
         Payload = "payload",
-        /// The folder of the command.
+        /// The directory of the command.
         Folder = "folder",
-        /// All variables of the command and of its hook.
+        /// All environment variables of the command and its hook.
         Env = "env",
-        /// The guarantee about the number of runs.
+        /// The delivery guarantee: at least once or at most once.
         Delivery = "delivery",
         /// The number of retries.
         Retries = "retries",
-        /// The wait before the first retry.
+        /// The delay before the first retry.
         Backoff = "backoff_ms",
-        /// The longest wait before a retry.
+        /// The maximum retry delay.
         BackoffMax = "backoff_max_ms",
-        /// The random part of that wait.
+        /// The way in which the retry delay is randomized.
         Jitter = "jitter",
         /// The time limit for one attempt.
         Timeout = "timeout_ms",
-        /// The time after which each run starts.
+        /// The delay before each run starts.
         Start = "start_in_ms",
-        /// The time within which each run must end.
+        /// The time within which each run must finish.
         Deadline = "deadline_in_ms",
         /// The priority.
         Priority = "priority",
         /// All labels that a node must have.
         Needs = "needs",
-        /// The number of processors.
+        /// The number of CPUs.
         Cpus = "cpus",
         /// The memory.
         Memory = "memory",
         /// The number of GPUs.
         Gpus = "gpus",
-        /// All resources but these three.
+        /// All resources other than CPUs, memory and GPUs.
         OtherResources = "other_resources",
         /// All limits.
         Limits = "limits",
-        /// The key of which one task runs at a time.
+        /// The mutual exclusion key.
         OnePer = "one_per",
-        /// The time for which an attempt goes on without a master.
+        /// The time for which an attempt keeps running while the cluster has no master.
         SurviveOutage = "survive_outage_ms",
         /// The tenant.
         Tenant = "tenant",
         /// All headers.
         Headers = "headers",
-        /// The time for which the record of a run is kept.
+        /// The retention period of each run's record.
         Keep = "keep_ms",
-        /// The hook.
+        /// The failure hook.
         OnFailure = "on_failure",
     }
 }

@@ -1,4 +1,4 @@
-//! The requests that cancel, withdraw or purge tasks, and their answers.
+//! The requests that cancel, withdraw or purge tasks, and their responses.
 
 use std::ops::Not;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Schema;
 
-/// The cancellation of a task.
+/// A request to cancel a task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -16,7 +16,7 @@ pub struct CancelTask {
     pub reason: String,
 }
 
-/// Tasks to cancel, unless they have had an attempt.
+/// The tasks to withdraw. A task is cancelled only if it has never had an attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -24,57 +24,57 @@ pub struct CancelTask {
 pub struct WithdrawTasks {
     /// The ids of the tasks, at most 1000.
     pub tasks: Vec<String>,
-    /// The reason, which clients that wait for the tasks see.
+    /// The reason, which is shown to clients that are waiting for the tasks.
     #[serde(default)]
     pub reason: String,
 }
 
-/// Those of the requested tasks that are cancelled and never had an attempt.
+/// The requested tasks that are cancelled and never had an attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct WithdrawnTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// Their ids. Their records expire within seconds.
+    /// The ids of the tasks. Their records expire within seconds.
     pub tasks: Vec<String>,
 }
 
-/// The tasks to remove. All given conditions must hold.
+/// Selects the tasks to remove. A task must match all given filters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PurgeTasks {
-    /// Only tasks of this kind.
+    /// Selects only tasks of this task type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// Only tasks that were submitted within this time.
+    /// Selects only tasks that were submitted within this period before the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Only tasks that were submitted after this one.
+    /// Selects only tasks that were submitted after the task with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Only tasks that were submitted before this one.
+    /// Selects only tasks that were submitted before the task with this id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// Removes the records of done and cancelled tasks, with their once keys, instead of waiting tasks.
+    /// Removes the records and idempotency keys of done and cancelled tasks, instead of removing waiting tasks.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub ended: bool,
-    /// Confirms that all tasks are meant if there is no condition.
+    /// Confirms that a request without a filter applies to all tasks.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub all: bool,
-    /// The reason, which clients that wait for the tasks see.
+    /// The reason, which is shown to clients that are waiting for the tasks.
     #[serde(default)]
     pub reason: String,
 }
 
-/// The removal of waiting tasks.
+/// The result of a purge.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PurgedTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The number of removed tasks.
     pub purged: u64,

@@ -8,58 +8,58 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TaskEvent {
-    /// The time of the event.
+    /// The cluster time of the event.
     pub at_ms: u64,
-    /// The date of the event (RFC 3339).
+    /// The wall-clock time of the event (RFC 3339).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
-    /// The time since the attempt was assigned, if this event ends it.
+    /// If this event ends an attempt, the time since the attempt was assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<u64>,
     /// The number of the attempt, counted from 1. It is 0 if the event is about the whole task.
     pub attempt: u32,
-    /// The kind of the event.
+    /// The type of the event.
     pub event: TaskEventKind,
-    /// The event as a sentence.
+    /// A human-readable description of the event.
     pub text: String,
-    /// The id of the node that got the attempt.
+    /// The id of the node to which the attempt was assigned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// The name of that node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// The id of the outside worker that got the attempt. Shown with the task's `options`.
+    /// The id of the external worker to which the attempt was assigned. Included whenever the task's `options` are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker: Option<String>,
     /// The name of that worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_name: Option<String>,
-    /// True if the attempt that was assigned has ended at a step, without a failure. It has no further event.
+    /// True if the assigned attempt was suspended at a step, without a failure. Such an attempt has no further events.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_suspended: bool,
-    /// The reason why the attempt was taken back.
+    /// The reason why the attempt was revoked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<ReleaseCause>,
     /// The error of a failure, at most 256 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The fence of the late result that was refused.
+    /// The fencing token of the late result that was rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<u64>,
 }
 
 words! {
-    /// The kind of an event in the history of a task.
+    /// The type of an event in the history of a task.
     TaskEventKind {
         /// The attempt was assigned to a node.
         Assigned = "assigned",
-        /// The attempt was taken back from its node.
+        /// The attempt was revoked from its node.
         Released = "released",
         /// The result of the attempt was recorded.
         Done = "done",
         /// The attempt has failed.
         Failed = "failed",
-        /// The attempt had been taken back when its result arrived, so the result was refused.
+        /// The result was rejected, because the attempt had been revoked before the result arrived.
         LateResultRefused = "late-result-refused",
         /// A client has cancelled the task.
         Cancelled = "cancelled",
@@ -67,9 +67,9 @@ words! {
 }
 
 words! {
-    /// The reason why an attempt was taken back from its node.
+    /// The reason why an attempt was revoked from its node.
     ReleaseCause {
-        /// The worker is dead: its connection was closed, and a new one was refused.
+        /// The worker died: its connection was closed, and a new connection was refused.
         Evidence = "evidence",
         /// The worker's session ended.
         SessionEnded = "session-ended",

@@ -5,18 +5,20 @@ use std::time::Duration;
 query! {
     /// The query of [`LOGS`](super::LOGS).
     LogsQuery {
-        /// The number of the attempt. The default is the last one.
+        /// The number of the attempt. The default is the latest attempt.
         attempt: Option<u32>,
         /// The position in the output at which to begin, in bytes.
         offset: Option<u64>,
-        /// The answer continues until the attempt has ended.
+        /// Streams the output until the attempt has finished.
         follow: bool,
-        /// Only the next part, as soon as there is any. `X-Last` says that nothing follows.
+        /// Waits up to this long for more output, and returns only the next chunk. The header `X-Last` marks the final
+        /// chunk.
         wait: Option<Duration>,
-        /// Begin at most so many bytes before the present end. `X-Offset` says where. Before cluster version 9, the log
-        /// of another node begins at `offset`.
+        /// Starts at most this many bytes before the current end of the output. The header `X-Offset` gives the actual
+        /// position.
         tail_bytes: Option<u64>,
-        /// Only `stdout` or `stderr`, with positions in that stream. Only a command with `split_log` has them.
+        /// Selects only `stdout` or `stderr`. Positions then refer to that stream. Available only for a command that
+        /// was submitted with `split_log`.
         stream: Option<String>,
     }
 }

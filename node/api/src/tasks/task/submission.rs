@@ -1,4 +1,4 @@
-//! New tasks, and the answers to their submission.
+//! New tasks, and the responses to their submission.
 
 use std::collections::BTreeMap;
 use std::ops::Not;
@@ -8,98 +8,108 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::types::{Jitter, Schema, TaskState};
 
-/// A task to record.
+/// A task to submit.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewTask {
-    /// The kind of the task, which decides which handler runs it.
+    /// The task type, which determines the handler that runs the task.
     pub kind: String,
-    /// The input of the task as any JSON value. The handler gets the exact text that was sent.
+    /// The input of the task, as any JSON value. The handler receives the JSON exactly as it was sent.
     #[serde(default, deserialize_with = "raw", skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
-    /// The input of the task as text, instead of `payload`.
+    /// The input of the task as a string, as an alternative to `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
-    /// The input of the task as base64, instead of `payload`.
+    /// The input of the task in base64, as an alternative to `payload`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
-    /// Texts by name that each attempt gets, such as a request id. At most 32, with 16 KiB together.
+    /// Named strings that are passed to each attempt, such as a request id. A task can have at most 32 headers, with 16
+    /// KiB in total.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// The guarantee about the number of runs. The default is `at-least-once`.
+    /// The delivery guarantee. The default is `at-least-once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delivery: Option<Delivery>,
     /// The number of retries after failed attempts. The default is 3, or 0 with `at-most-once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// The wait before the first retry. It doubles with every further one. The default is one second.
+    /// The delay before the first retry. The delay doubles with each further retry. The default is one second, which
+    /// gives delays of about 1, 2 and 4 seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
-    /// The longest wait before a retry. Without it, the doubling ends at an hour.
+    /// The maximum retry delay. By default, the delay stops doubling at one hour.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff_max_ms: Option<u64>,
-    /// The random part of the wait before a retry. The default is `quarter`.
+    /// The way in which the retry delay is randomized. The default is `quarter`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter: Option<Jitter>,
-    /// The time limit for one attempt. The default is 0, which means no limit.
+    /// The time limit for each attempt. The default is 0, which means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// Tasks with a higher priority are assigned first. The default is 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
-    /// A second submission with the same key returns the first task. The header `Idempotency-Key` has precedence.
+    /// The idempotency key. A second submission with the same key returns the first task instead of creating a new one.
+    /// The header `Idempotency-Key` takes precedence over this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub once_key: Option<String>,
-    /// The time for which the record is kept after the task has ended. The default is one hour. A dead task then only
-    /// frees its once key, and stays for four days while there is room.
+    /// The retention period: how long the record is kept after the task has finished. The default is one hour. With the
+    /// default, a dead task frees its idempotency key after that hour, but its record is kept for four days if there is
+    /// enough space.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_ms: Option<u64>,
     /// The labels that a node must have to run the task.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs: BTreeMap<String, String>,
-    /// The amounts that each attempt takes of its worker: `cpus`, `memory` in bytes, `gpus`, and at most 16 other names.
+    /// The resources that each attempt reserves on its worker: `cpus`, `memory` in bytes, `gpus`, and up to 16 custom
+    /// resources.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The tenant of the task. At equal priority, the tenant that holds least goes first.
+    /// The tenant of the task. Among tasks with equal priority, the tenant that currently holds the least capacity goes
+    /// first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// Accepts the task even if no worker has a handler for its kind. It then waits for one.
+    /// Accepts the task even if no worker has a handler for its task type. The task then waits for such a worker. This
+    /// is not the name of a queue.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub queue: bool,
-    /// The task starts after this time at the earliest.
+    /// The minimum delay before the task starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_in_ms: Option<u64>,
-    /// The task starts on this date at the earliest, for example `2026-12-24T02:00:00+01:00`.
+    /// The earliest time at which the task starts, for example `2026-12-24T02:00:00+01:00`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_at: Option<String>,
-    /// The task fails if it has not ended after this time.
+    /// The deadline as a duration. The task fails if it has not finished within this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_in_ms: Option<u64>,
-    /// The task fails if it has not ended by this date.
+    /// The deadline as a timestamp. The task fails if it has not finished by this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline_at: Option<String>,
-    /// The task starts when these tasks are done, such as `t42`. It fails if one of them ends without a result.
+    /// The ids of the task's dependencies, such as `t42`. The task starts when all of them are done, and fails if any
+    /// of them finishes without a result.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
-    /// The tasks in `after` may end in any way.
+    /// Starts the task when the tasks in `after` have finished, whether or not they succeeded.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub any_end: bool,
-    /// The names of the limits under which the task runs.
+    /// The names of the concurrency and rate limits that apply to the task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<String>,
-    /// Of all tasks with the same value, one runs at a time.
+    /// A mutual exclusion key: tasks with the same value run one at a time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub one_per: Option<String>,
-    /// The time for which an attempt goes on without a master, at most a day. Not with `limits`, `one_per` or
-    /// `at-most-once`.
+    /// The time for which an attempt keeps running while the cluster has no master, at most one day. Cannot be combined
+    /// with `limits`, `one_per` or `at-most-once`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
-    /// The task is cancelled if this session, such as `s42`, has ended before or during an attempt. Not for schedules.
+    /// A session, such as `s42`, to which the task is attached. The task is cancelled if the session ends before or
+    /// during an attempt. Not available for schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attached_to: Option<String>,
-    /// The task that the cluster submits once if this one fails for good or is lost. Without a payload, it gets the
-    /// failure. It has at most 8 KiB, and no once key, start, deadline, `after`, `attached_to` or `on_failure`.
+    /// The failure hook: a task that the cluster submits once if this task fails permanently or is lost. If the hook
+    /// has no payload, it receives the failure as its input. Its size is limited to 8 KiB, and it cannot have an
+    /// idempotency key, a start time, a deadline, `after`, `attached_to` or `on_failure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<Box<NewTask>>,
 }
@@ -114,16 +124,16 @@ impl NewTask {
 }
 
 words! {
-    /// The guarantee about the number of runs of a task.
+    /// The delivery guarantee of a task, which determines how often it can run.
     Delivery {
-        /// The task runs again if its result is not known.
+        /// The task runs again if its outcome is unknown, for example because its worker died.
         AtLeastOnce = "at-least-once",
-        /// The task never runs twice. If its worker is lost, the task is lost, too.
+        /// The task never runs twice. If its worker is lost, the task ends in the state `lost`.
         AtMostOnce = "at-most-once",
     }
 }
 
-/// Tasks to record together: either all of them are recorded, or none.
+/// A batch of tasks to submit atomically: either all of them are created, or none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -132,58 +142,59 @@ pub struct NewTasks {
     pub tasks: Vec<NewTask>,
 }
 
-/// A task that was recorded, or found by its once key.
+/// The result of a submission: a new task, or an existing task with the same idempotency key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Recorded {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub id: String,
-    /// True if this request recorded the task. False if an earlier one did, with the same once key.
+    /// True if this request created the task. False if an earlier request with the same idempotency key did.
     pub fresh: bool,
-    /// The once key of the task, if it has one.
+    /// The idempotency key of the task, if it has one.
     pub once_key: Option<String>,
-    /// The kind of the earlier task, if `fresh` is false and the node finds its record. If it is not the submitted kind,
-    /// the result of that task does not answer this request. It is `(hidden)` if the token may not see it.
+    /// The task type of the existing task, if `fresh` is false and the node finds the task's record. If it differs from
+    /// the submitted type, the result of that task is not a result for this request. The value is `(hidden)` if the
+    /// client's token may not see the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The state of the earlier task, if `kind` names its kind.
+    /// The state of the existing task, if `kind` shows its task type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
-    /// A warning, if the earlier task has another kind or payload, or has ended without a result.
+    /// A warning, if the existing task has a different task type or payload, or finished without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }
 
-/// The recorded tasks of a batch.
+/// The result of submitting a batch of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The tasks, in the order of the request.
     pub tasks: Vec<RecordedTask>,
 }
 
-/// One task of a batch. It was recorded, or found by its once key.
+/// One task of a batch: a new task, or an existing task with the same idempotency key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedTask {
     /// The id of the task, such as `t42`.
     pub id: String,
-    /// True if this request recorded the task. False if an earlier one did, with the same once key.
+    /// True if this request created the task. False if an earlier request with the same idempotency key did.
     pub fresh: bool,
-    /// The kind of the earlier task, as in the answer to a single submission.
+    /// The task type of the existing task, as in the response to a single submission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<String>,
-    /// The state of the earlier task, if `kind` names its kind.
+    /// The state of the existing task, if `kind` shows its task type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<TaskState>,
-    /// A warning, if the earlier task has another kind, or has ended without a result.
+    /// A warning, if the existing task has a different task type, or finished without a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
 }

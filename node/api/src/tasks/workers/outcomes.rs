@@ -14,7 +14,7 @@ use crate::types::{Encoding, Schema, TaskState};
 pub struct CompleteAttempt {
     /// The id of the attempt, such as `t42#1`.
     pub attempt: String,
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The output of the task.
     #[serde(default)]
@@ -22,10 +22,11 @@ pub struct CompleteAttempt {
     /// The encoding of `output`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output_encoding: Option<Encoding>,
-    /// Changes that are written together with the result, in the form of the lines of `TENURE_EFFECTS`.
+    /// Changes to keys and counters that are committed atomically with the result. Each has the format of a line in the
+    /// `TENURE_EFFECTS` file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Value>,
-    /// A flaw of the output, which its readers are told. The first 256 bytes are kept.
+    /// A warning about the output, which is shown to clients that read it. The first 256 bytes are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -48,7 +49,7 @@ pub struct AttemptResults {
 pub struct AttemptResult {
     /// The id of the attempt, such as `t42#1`.
     pub attempt: String,
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
     /// The output of the task.
     #[serde(default)]
@@ -58,27 +59,28 @@ pub struct AttemptResult {
     pub output_encoding: Option<Encoding>,
 }
 
-/// The answer to several results.
+/// The response to a batch of results.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 #[non_exhaustive]
 pub struct RecordedResults {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The fences of the results that are recorded. Send any other one to `complete`, which has the reason.
+    /// The fencing tokens of the results that were recorded. To find out why another result was not recorded, send it
+    /// to `complete`.
     pub recorded: Vec<u64>,
 }
 
-/// An attempt that its worker hands back. That is no failure, unless it is the tenth attempt or a later one.
+/// An attempt that its worker hands back. This does not count as a failure, except from the tenth attempt on.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ReleaseAttempt {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The reason, which the task shows if this counts as a failure.
+    /// The reason. It is shown with the task if the attempt counts as a failure.
     pub message: String,
 }
 
@@ -89,14 +91,14 @@ pub struct ReleaseAttempt {
 pub struct FailAttempt {
     /// The id of the attempt, such as `t42#1`.
     pub attempt: String,
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The reason.
+    /// The error message.
     pub message: String,
-    /// False if another attempt would fail, too. The default is true.
+    /// False if the task should not be retried, because another attempt would fail too. The default is true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<bool>,
-    /// The wait before the next attempt, instead of the backoff. It is cut to 30 days.
+    /// The delay before the next attempt, which overrides the task's backoff. It is capped at 30 days.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// The output of the attempt before it failed.
@@ -107,7 +109,7 @@ pub struct FailAttempt {
     pub output_encoding: Option<Encoding>,
 }
 
-/// An attempt whose handler has stopped at a step. The next attempt begins when that step has ended.
+/// An attempt whose handler has stopped at a step. The next attempt starts when that step has finished.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -115,24 +117,25 @@ pub struct FailAttempt {
 pub struct SuspendAttempt {
     /// The id of the attempt, such as `t42#1`.
     pub attempt: String,
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The name of the step. It is empty with `restart`, and with a `pause` that belongs to no step.
+    /// The name of the step. Leave it empty with `restart`, or with a `pause` that does not belong to a step.
     pub name: String,
-    /// The names of further steps. The next attempt begins when any step has ended, or may be tried again.
+    /// The names of other steps to wait for. The next attempt starts as soon as any of the steps has finished or is due
+    /// for a retry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
-    /// An obstacle that an operator must remove, such as a stored value that the code cannot read. The task is then
-    /// shown as a problem, and its next attempt begins within a minute. The first 4 KiB are kept.
+    /// A problem that an operator must fix, such as a stored value that the code cannot read. The task then appears in
+    /// the list of problems, and its next attempt starts within a minute. The first 4 KiB are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<String>,
     /// With `pause`: true if the next attempt must wait until a client resumes the task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_resume: bool,
-    /// The last progress of the attempt, which the task shows while it waits.
+    /// The latest progress of the attempt, which is shown while the task waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<LastProgress>,
-    /// The next round, if the task begins anew.
+    /// The next round, if the workflow restarts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<NextRound>,
 }
@@ -143,14 +146,15 @@ pub struct SuspendAttempt {
 #[serde(default)]
 #[non_exhaustive]
 pub struct LastProgress {
-    /// The part of the work that is done, from 0 to 1, if it is known.
+    /// The fraction of the work that is done, from 0 to 1, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fraction: Option<f64>,
-    /// The progress in words.
+    /// A human-readable description of the progress.
     pub text: String,
 }
 
-/// A new beginning of a task under its id and its once key. Its steps are removed, and none of them is undone.
+/// A restart of a workflow under the same task id and idempotency key. The stored steps are removed without being
+/// undone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -161,20 +165,21 @@ pub struct NextRound {
     /// The encoding of `payload`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_encoding: Option<Encoding>,
-    /// Headers that replace all those of the task. By default, they stay.
+    /// Headers that replace all headers of the task. By default, the headers are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headers: Option<BTreeMap<String, String>>,
-    /// Changes that are written together with the restart, in the form of the lines of `TENURE_EFFECTS`.
+    /// Changes to keys and counters that are committed atomically with the restart. Each has the format of a line in
+    /// the `TENURE_EFFECTS` file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub effects: Vec<Value>,
 }
 
-/// The answer to a result that was recorded.
+/// The response to a result that was recorded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RecordedAttempt {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
     /// The id of the attempt.
     pub attempt: String,

@@ -11,47 +11,50 @@ use crate::types::{Encoding, Schema};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct PollTasks {
-    /// The maximum number of attempts. The default is 1.
+    /// The maximum number of attempts to return. The default is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u32>,
-    /// Time to wait for the first one. It is at most half of the worker's `ttl_ms`.
+    /// The maximum time to wait for the first attempt, up to half of the worker's `ttl_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
-    /// The fences of all attempts that the worker has. Others that it has got before end, unless this request repeats the
-    /// one that has got them, with the same `Idempotency-Key`.
-    /// Without that header, a poll gets nothing while this names an attempt that was just reported.
+    /// The fencing tokens of all attempts that the worker holds. An attempt that was delivered earlier and is missing
+    /// from this list ends, unless this poll repeats the poll that delivered it, with the same `Idempotency-Key`.
+    /// Without that header, a poll returns nothing as long as this list contains an attempt whose outcome was just
+    /// reported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<Vec<u64>>,
-    /// The fences of those attempts that wait. They take no slot meanwhile.
+    /// The fencing tokens of the attempts that are waiting. A waiting attempt does not occupy a slot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waiting: Vec<u64>,
-    /// The fences of those in `waiting` that wait for other tasks. Their slots go to children, not to further parents.
-    /// Send it only if the registration had `knows_parents`.
+    /// The fencing tokens of the attempts in `waiting` that wait for other tasks. Their slots are given to child tasks,
+    /// not to more parents. Send this field only if the response to the registration had `knows_parents`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parents: Vec<u64>,
-    /// True if the node may keep attempts ready beyond the worker's slots from here on, while its tasks are short. The
-    /// worker then counts its slots itself, with `max`. Send it only if the registration had `knows_prefetch`.
+    /// True to let the node prefetch attempts beyond the worker's slots, starting with this poll, as long as the tasks
+    /// are short. The worker must then keep track of its free slots and set `max` accordingly. Send this field only if
+    /// the response to the registration had `knows_prefetch`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub prefetch: bool,
 }
 
-/// Attempts for a worker.
+/// The attempts that a poll returns.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PolledTasks {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The attempts. There are none if the wait has expired.
+    /// The attempts. Empty if the wait has expired.
     pub tasks: Vec<PolledTask>,
-    /// True if the poll had `prefetch`, and further attempts wait at the node.
+    /// True if the poll had `prefetch`, and more attempts are ready at the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_more: bool,
-    /// True if the node is shutting down. The worker should move to another node, or end its attempts and register there.
+    /// True if the node is shutting down. The worker should either move to another node, or finish its attempts and
+    /// then register at another node.
     pub is_leaving: bool,
 }
 
-/// An attempt for a worker.
+/// An attempt that is assigned to a worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -60,9 +63,9 @@ pub struct PolledTask {
     pub id: String,
     /// The id of the attempt, such as `t42#1`.
     pub attempt: String,
-    /// The fence of the attempt. It is larger than that of every earlier attempt.
+    /// The fencing token of the attempt. It is larger than the token of every earlier attempt.
     pub fence: u64,
-    /// The kind of the task.
+    /// The task type.
     pub kind: String,
     /// The input of the task.
     pub payload: Option<String>,
@@ -71,42 +74,44 @@ pub struct PolledTask {
     /// The headers of the task, if it has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// The amounts that are reserved for the attempt, if its task names any.
+    /// The resources that are reserved for the attempt, if its task requests any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The ids of its GPUs, if it has any.
+    /// The ids of the GPUs that are reserved for the attempt, if any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<String>,
-    /// The environment variables that tell a program these resources, such as `CUDA_VISIBLE_DEVICES`.
+    /// The environment variables that describe these resources to a program, such as `CUDA_VISIBLE_DEVICES`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
-    /// A key that is the same in all attempts of this task.
+    /// An idempotency key for the task's side effects. It is the same in all attempts of the task.
     pub once_key: String,
-    /// True if the task has stored steps. Otherwise the attempt need not read any.
+    /// True if the task has stored steps. If it is false, the attempt does not need to read them.
     pub has_steps: bool,
-    /// True if a step of its parent has submitted the task, and waits for it.
+    /// True if a step of the parent task submitted this task and is waiting for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_child: bool,
-    /// True if the task is the undo task of a step, or replays one.
+    /// True if the task is the undo task of a step, or the replay of such an undo task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undoes_step: bool,
-    /// The beginning of the keys of its steps: the key of one is `STEP_KEY/NAME`, with `%25` for each `%` of the name
-    /// and then `%2F` for each `/`. A replay keeps it if it takes the steps over.
+    /// The prefix of the idempotency keys of the task's steps. The key of a step is `STEP_KEY/NAME`. In the name, first
+    /// replace each `%` with `%25`, and then each `/` with `%2F`. For example, the step `a/b` has the key
+    /// `STEP_KEY/a%2Fb`. A replay that inherits the steps keeps the prefix.
     pub step_key: String,
-    /// The number of times that the task has begun anew, if it has.
+    /// The number of times that the workflow has restarted, if it has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
-    /// The date (RFC 3339) for which a schedule has submitted the task, if one has.
+    /// The scheduled time of this run (RFC 3339), if a schedule submitted the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planned_at: Option<String>,
-    /// True if the task ends as lost when this attempt is handed back.
+    /// True for an at-most-once task, which ends as `lost` if this attempt is handed back.
     pub at_most_once: bool,
     /// The time limit for the attempt, counted from this poll. 0 means no limit.
     pub timeout_ms: u64,
-    /// The time for which the attempt may go on after the end of the lease, while the worker tries to resume.
+    /// The time for which the attempt may keep running after the worker's lease has expired, while the worker tries to
+    /// resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub survive_outage_ms: Option<u64>,
-    /// The id of the task that has submitted this one, if a task has.
+    /// The id of the task that submitted this task, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
     /// The last checkpoint of an earlier attempt, if there is one.
@@ -115,7 +120,7 @@ pub struct PolledTask {
     /// The encoding of `checkpoint`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint_encoding: Option<Encoding>,
-    /// The previous attempt, if one may have begun and was not suspended.
+    /// The previous attempt, if there is one that may have started and was not suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous: Option<PreviousAttempt>,
     /// The span of the attempt (W3C Trace Context), if the task has a trace.
@@ -133,20 +138,20 @@ pub struct PolledTask {
 pub struct PreviousAttempt {
     /// The number of the attempt, counted from 1.
     pub number: u32,
-    /// The number of attempts before it that were handed back before they began, or were suspended at a step.
+    /// The number of earlier attempts that were handed back before they started, or were suspended at a step.
     pub skipped: u32,
-    /// The id of the node that ran it, if that is known.
+    /// The id of the node that ran the attempt, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The way in which it ended.
+    /// The way in which the attempt ended.
     pub end: PreviousEnd,
-    /// The error message, if it has failed.
+    /// The error message, if the attempt failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
 words! {
-    /// The way in which an attempt ended without a result. All words but the first and the last one are those of a
+    /// The way in which an attempt ended without a result. All values except `failed` and `unknown` are also values of
     /// `ReleaseCause`.
     PreviousEnd {
         /// The attempt has failed.
@@ -161,7 +166,7 @@ words! {
         TimedOut = "timed-out",
         /// The worker handed the attempt back.
         HandedBack = "handed-back",
-        /// The node could not find out.
+        /// The node could not determine how the attempt ended.
         Unknown = "unknown",
     }
 }

@@ -6,61 +6,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{AttemptSettings, Schema};
 
-/// A program that runs tasks of these kinds.
+/// The registration of an external worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewWorker {
-    /// The kinds of task.
+    /// The task types that the worker runs.
     pub kinds: Vec<String>,
-    /// The number of tasks that it runs at the same time. The default is 1.
+    /// The number of tasks that the worker runs concurrently. The default is 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub slots: Option<u32>,
-    /// Time for which it may be silent. After that, its tasks run again elsewhere. The default is ten seconds.
+    /// The maximum time between two requests of the worker. If it is exceeded, the worker's tasks run again elsewhere.
+    /// The default is ten seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Its name in lists and histories. The default is the beginning of its public id.
+    /// The name of the worker in lists and histories. The default is the beginning of its public id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The name of its machine.
+    /// The name of the worker's machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Its process id.
+    /// The process id of the worker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
-    /// Labels that tasks can need. It also has those of its node.
+    /// The labels of the worker, which tasks can require. The worker also inherits the labels of its node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
-    /// The amounts that it offers: `cpus`, `memory` in bytes, `gpus`, and names of your own.
+    /// The resources that the worker offers: `cpus`, `memory` in bytes, `gpus`, and custom resources.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
-    /// The ids of its GPUs. By default, the `gpus` in `resources` are numbered from 0.
+    /// The ids of the worker's GPUs. By default, the `gpus` in `resources` are numbered from 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<String>,
-    /// Settings for its attempts, by kind. Each holds for the tasks whose submission has left it out.
+    /// Default settings for attempts, by task type. A default applies to the tasks whose submission omitted that
+    /// setting.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub defaults: BTreeMap<String, AttemptSettings>,
-    /// True if it sends `resume` when its node is lost. The cluster then keeps its attempts for it. Otherwise they run
-    /// again elsewhere as soon as that node is lost.
+    /// True if the worker will send `resume` to another node when it loses its node. The cluster then keeps the
+    /// worker's attempts assigned to it. Otherwise they run again elsewhere as soon as the node is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_move: bool,
-    /// Its registration at another node, if it goes on here with its attempts.
+    /// The worker's registration at another node, if the worker is moving to this node with its attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resume: Option<ResumedWorker>,
 }
 
-/// A worker that moves to another node. It must ignore the answers to all polls that it has sent before.
+/// A worker that is moving to another node. It must ignore the responses to all polls that it sent before the move.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ResumedWorker {
     /// The secret id of the worker.
     pub worker: String,
-    /// The number of its tries to move, including this one.
+    /// The number of times that the worker has tried to move, including this request.
     pub moves: u64,
-    /// All attempts that it has, also those that stop or whose report is not answered.
+    /// All attempts that the worker holds, including attempts that are stopping or whose report has not been
+    /// acknowledged.
     pub held: Vec<HeldAttempt>,
-    /// The highest fence that it has ever got, or 0.
+    /// The highest fencing token that the worker has ever received, or 0.
     pub last_fence: u64,
 }
 
@@ -69,41 +72,41 @@ pub struct ResumedWorker {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct HeldAttempt {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The time since the worker got it, which counts for its time limit.
+    /// The time since the worker received the attempt. It counts towards the attempt's time limit.
     #[serde(default)]
     pub ran_ms: u64,
-    /// The `gpu_ids` with which the worker got it. Required if it has GPUs.
+    /// The `gpu_ids` that the worker received with the attempt. Required if the attempt has GPUs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<String>,
 }
 
-/// A program that has registered.
+/// The response to the registration of a worker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RegisteredWorker {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The secret id of the worker, for its requests.
+    /// The secret id of the worker, which it uses in its requests.
     pub worker: String,
-    /// Its public id. A worker without one cannot move and lends no slots.
+    /// The public id of the worker. If it is absent, the worker cannot move to another node or lend its slots.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// True if its polls may have `parents`.
+    /// True if the node accepts `parents` in polls.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_parents: bool,
-    /// True if its polls may have `prefetch`.
+    /// True if the node accepts `prefetch` in polls.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_prefetch: bool,
-    /// True if its heartbeats may have `stopping`.
+    /// True if the node accepts `stopping` in heartbeats.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_stopping: bool,
-    /// Time for which the worker may be silent.
+    /// The maximum time between two requests of the worker.
     pub ttl_ms: u64,
     /// The id of the node.
     pub node: String,
-    /// True if the node accepts `retry_after_ms` in a failure.
+    /// True if the node accepts `retry_after_ms` in failure reports.
     pub knows_retries: bool,
 }

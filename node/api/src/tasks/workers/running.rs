@@ -7,18 +7,20 @@ use serde::{Deserialize, Serialize};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::types::{Encoding, NewTask, Schema, TaskProgress, coded, given};
 
-/// A sign of life of a worker.
+/// The heartbeat of a worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerHeartbeat {
-    /// The fences of all attempts that the worker has.
+    /// The fencing tokens of all attempts that the worker holds.
     pub held: Vec<u64>,
-    /// The fences of those in `held` that were told to stop, and still run. They count as stopping for one more lease, and
-    /// are left out of `stop`. Send it only if the registration had `knows_stopping`.
+    /// The fencing tokens of the attempts in `held` that were told to stop but are still running. They count as
+    /// stopping for one more lease period, and are not repeated in `stop`. Send this field only if the response to the
+    /// registration had `knows_stopping`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stopping: Vec<u64>,
-    /// Time to wait until an attempt must stop. It is at most half of the worker's `ttl_ms`.
+    /// The maximum time for which the node delays its response while no attempt has to stop, up to half of the worker's
+    /// `ttl_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
     /// The progress of the attempts that report any.
@@ -31,75 +33,75 @@ pub struct WorkerHeartbeat {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AttemptProgress {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The part of the work that is done, from 0 to 1, if it is known.
+    /// The fraction of the work that is done, from 0 to 1, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fraction: Option<f64>,
-    /// The progress in words.
+    /// A human-readable description of the progress.
     #[serde(default)]
     pub text: String,
 }
 
 impl AttemptProgress {
-    /// Returns the progress of the attempt with this fence.
+    /// Returns the progress of the attempt with this fencing token.
     #[must_use]
     pub fn new(fence: u64, TaskProgress { fraction, text }: TaskProgress) -> Self {
         Self { fence, fraction, text }
     }
 }
 
-/// The answer to a sign of life.
+/// The response to a heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct WorkerOrders {
-    /// The schema of this document.
+    /// The name and version of the response format, always `tenure/v1`.
     pub schema: Schema,
-    /// The fences of the attempts that must stop: the task was cancelled, or its time is over, or another worker may run
-    /// it.
+    /// The fencing tokens of the attempts that must stop, because the task was cancelled, has timed out, or may be run
+    /// by another worker.
     pub stop: Vec<u64>,
     /// True if the node is shutting down.
     pub is_leaving: bool,
 }
 
-/// The state with which the next attempt continues, if this one is lost or fails.
+/// A checkpoint: the state from which the next attempt resumes if this attempt fails or is lost.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewCheckpoint {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The state.
+    /// The state to store.
     pub checkpoint: String,
     /// The encoding of `checkpoint`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint_encoding: Option<Encoding>,
 }
 
-/// The wait of an attempt for another task.
+/// A report that an attempt is waiting for another task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AttemptWait {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The id of the oldest task for which it waits. Null if the wait has ended.
+    /// The id of the oldest task for which the attempt is waiting. Null if the wait has ended.
     pub task: Option<String>,
 }
 
-/// A task that runs only if an attempt ends without a result, and then undoes a side effect.
+/// An undo task (compensation), which reverses a side effect. It runs only if the attempt ends without a result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewUndo {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The undo task. It has no once key, no limits, and waits for no time or task. `queue` is implied.
+    /// The undo task. It cannot have an idempotency key, limits, a start time or dependencies. `queue` is implied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<NewTask>,
-    /// The kind of the task. With the following fields, it is a short form instead of `task`.
+    /// The task type. This field and the following fields are a short form that you can use instead of `task`.
     #[serde(default)]
     pub kind: String,
     /// The input of the task.
@@ -108,10 +110,10 @@ pub struct NewUndo {
     /// The encoding of `payload`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_encoding: Option<Encoding>,
-    /// Texts by name that each attempt of the task gets, such as a request id.
+    /// Named strings that are passed to each attempt of the task, such as a request id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
-    /// Amounts that each attempt of the task needs, as for a new task.
+    /// The resources that each attempt needs, as for a new task.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resources: BTreeMap<String, u64>,
 }
@@ -134,14 +136,15 @@ impl NewUndo {
     }
 }
 
-/// Output of an attempt while it runs.
+/// A chunk of output from a running attempt.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NewOutput {
-    /// The fence of the attempt.
+    /// The fencing token of the attempt.
     pub fence: u64,
-    /// The number of bytes that the attempt has written before these. With it, a repeated request stores nothing twice.
+    /// The number of bytes that the attempt wrote before this chunk. If it is set, a repeated request does not store
+    /// the chunk twice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
     /// The output.
