@@ -28,7 +28,7 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
             body == b"ok\n" || body.starts_with(b"[+]")
         }
         _ if path == status::BACKUP.route.path => kind.starts_with("application/octet-stream"),
-        // The page, the metrics and answers without a body have no mark.
+        // The web UI, the metrics and responses without a body have no mark.
         _ if path.split('/').nth(1) != Some("v1") || [Method::HEAD, Method::OPTIONS].contains(&request.method) => true,
         _ => {
             RAW_MARKS.iter().any(|name| head.headers.contains_key(*name))
