@@ -85,7 +85,8 @@ fn a_folder_of_the_system_is_read_with_its_users() {
     user.write("cron.d/clean", "MAILTO=ops\n17 * * * *\tnobody\tclean\n");
     user.write("cron.d/clean.dpkg-old", "@daily root old\n");
     let notes = err(&user.import(&["cron.d"]));
-    for words in ["clean, line 2: the job runs as the user of the node", "no mail goes to ops", "dpkg-old is left out"]
+    for words in
+        ["clean, line 2: the job runs as the user of the node", "no mail is sent to ops", "dpkg-old is left out"]
     {
         assert!(notes.contains(words), "{notes}");
     }

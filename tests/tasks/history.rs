@@ -94,13 +94,17 @@ fn a_key_names_its_work_after_a_replay_and_in_the_history() {
         let answer = run(&format!("{verb} key:order"));
         assert!(answer.status.success(), "{verb}: {}", err(&answer));
     }
-    assert!(out(&run("task get order")).contains("its work has the once key order"));
+    assert!(out(&run("task get order")).contains("its idempotency key is order"));
     assert!(err(&run("task cancel other order")).contains(&format!("{replay} has ended already")));
     assert_eq!(run("task get other").status.code(), Some(5));
 
     run(&format!("task dead drop {first}"));
     run("task purge --ended --all");
     assert!(out(&run("task get order")).contains("its record has expired"));
+    let steps = run("task steps order");
+    let is_explained = err(&steps).contains(&format!("the steps of {replay} have expired"));
+    assert!(steps.status.code() == Some(5) && is_explained, "{}", err(&steps));
+    assert!(!err(&run("task steps t99")).contains("the steps of"), "this task never existed");
     assert_eq!(out(&run("task replay order -o name")), replay);
     assert_eq!(out(&run("submit exec --wait --after order -- echo late")), "late");
     assert_eq!(ids(&history(&cluster, 0, "--key order")), [&replay, &first]);

@@ -86,6 +86,16 @@ fn lines_that_fail_are_listed_and_the_others_are_printed() {
     for part in ["line 2 `bad one`", "exit code 3", "why", "1 of 3 lines failed"] {
         assert!(stderr.contains(part), "{part} is not in {stderr}");
     }
+    assert!(stderr.contains("1 of 3 lines were run more than once, because the command failed (--retries 1)\n"));
+    assert!(!stderr.contains("copies no files"), "{stderr}");
+}
+
+#[test]
+fn a_directory_that_the_node_lacks_gets_a_hint() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let args = ["--folder", "/no/such/directory", "--retries", "0", "--", "echo"];
+    let stderr = text(&map(&mut cluster, &args, &numbers(2), |_, _| {}).stderr);
+    assert_eq!(stderr.matches("hint: Tenure copies no files; share the directory").count(), 1, "{stderr}");
 }
 
 #[test]

@@ -241,7 +241,7 @@ fn a_sleeper_is_shown_and_gets_its_signal_by_its_once_key(cluster: &TestCluster)
         let shown = run(words);
         assert!(shown.contains("sleeps until the signal `approval`") && shown.contains("asks a person"), "{shown}");
     }
-    assert!(run(&["task", "get", &task]).contains("; ended to wait"));
+    assert!(run(&["task", "get", &task]).contains("; suspended to wait"));
     assert!(err(&ask(cluster, &["task", "skip", &task, "rest"])).contains("not reached"));
     let signal = |value: &str| ask(cluster, &["task", "signal", "order-17", "approval", value]).status.code();
     assert_eq!(["yes", "\"yes\"", "no"].map(signal), [Some(0), Some(0), Some(6)]);

@@ -24,7 +24,7 @@ fn a_worker_without_a_temporary_folder_fails_its_tasks_instead_of_repeating_them
     let _worker = Running(worker.spawn().expect("the binary is there"));
     let failed = ask(&cluster, &["submit", "count", "1", "--queue", "--retries", "0", "--wait"]);
     assert_eq!(failed.status.code(), Some(1), "{}", err(&failed));
-    assert!(err(&failed).contains("cannot create files in its temporary folder"), "{}", err(&failed));
+    assert!(err(&failed).contains("cannot create files in its temporary directory"), "{}", err(&failed));
 }
 
 #[test]

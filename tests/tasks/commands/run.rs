@@ -65,6 +65,23 @@ fn a_run_exits_as_its_command_does() {
 }
 
 #[test]
+fn a_run_says_that_its_node_lacks_the_current_directory() {
+    let cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let directory = cluster.processes.folder().join("only-here");
+    fs::create_dir(&directory).unwrap();
+    // The task waits until the directory is gone.
+    assert!(ask(&cluster, &["kind", "pause", "exec"]).status.success());
+    let mut command = run(&cluster, &[], "ls -A");
+    let child = command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    cluster.until("the task waits", || !out(&ask(&cluster, &["task", "ls", "-o", "name"])).is_empty());
+    fs::remove_dir(&directory).unwrap();
+    assert!(ask(&cluster, &["kind", "resume", "exec"]).status.success());
+    let ran = child.wait_with_output().unwrap();
+    assert!(ran.status.success() && ran.stdout.is_empty(), "{ran:?}");
+    assert!(["only-here` does not exist", "empty directory"].iter().all(|part| err(&ran).contains(part)), "{ran:?}");
+}
+
+#[test]
 fn a_run_passes_on_stdin_and_the_chosen_variables() {
     let cluster = TestCluster::of_any_size();
     let cat = |flags: &[&str], input: &[u8]| fed(&cluster, run(&cluster, flags, "cat"), input);

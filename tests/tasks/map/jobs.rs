@@ -97,7 +97,7 @@ fn a_job_names_its_lines_as_a_plain_run_does(cluster: &mut TestCluster) {
     let args = ["--job=gaps", "--retries=0", "--", "sh", "-c", "printf %.1s $0; [ $0 != bad ]"];
     expect(map(cluster, &args[1..], &lines, |_, _| {}), 1, "line 4 `bad`");
     expect(map(cluster, &args, &lines, |_, _| {}), 1, "line 4 `bad`");
-    expect(map(cluster, &args, &lines[1..], |_, _| {}), 6, "other numbers");
+    expect(map(cluster, &args, &lines[1..], |_, _| {}), 6, "line numbers differ");
     let changed = lines.clone().map(|line| line.replace("bad", "good"));
     expect(map(cluster, &args, &changed, |_, _| {}), 6, "line 4 differs");
     assert!(out(&job(cluster, "get gaps")).lines().last().unwrap().contains(" 4 "));
@@ -189,7 +189,7 @@ fn a_paused_job_says_why_it_waits(cluster: &mut TestCluster) {
 fn a_running_job_is_cancelled_before_it_is_removed(cluster: &mut TestCluster) {
     // The retry of so many lines takes two portions.
     expect(run(cluster, "--job=slow --detach", "exec sleep 600", &seq(1_100)), 0, "");
-    expect(job(cluster, "wait slow --timeout 200ms"), 124, "the job goes on");
+    expect(job(cluster, "wait slow --timeout 200ms"), 124, "the job keeps running");
     expect(job(cluster, "rm slow"), 6, "still running");
     expect(job(cluster, "pause slow"), 0, "paused");
     assert!(!out(&expect(job(cluster, "cancel slow"), 0, "")).contains("paused"));

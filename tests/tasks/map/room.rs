@@ -46,7 +46,9 @@ impl<'a> Run<'a> {
     }
 
     fn until_it_waits(&self) {
-        self.cluster.until("it waits", || self.read("stderr").contains("waiting for room: the cluster is full"));
+        self.cluster.until("it waits", || {
+            self.read("stderr").contains("waiting for space in the cluster: the cluster is full")
+        });
     }
 
     /// Waits for the exit with this code, and returns the printed words.

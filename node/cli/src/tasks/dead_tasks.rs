@@ -14,6 +14,7 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::options::changes::Changes;
+use crate::tasks::options::headings;
 use crate::tasks::task::{Conditions, get};
 use crate::tasks::task_list::{self, Selection};
 use crate::tasks::task_name::TaskName;
@@ -22,25 +23,25 @@ use crate::tasks::{dead_groups, steps};
 /// The verbs under `task dead`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List tasks that failed for good or were lost, newest first; without those that were replayed
+    /// List dead tasks, newest first, except those that have been replayed
     Ls(Listed),
-    /// Show one task with every attempt
+    /// Show a dead task with all its attempts
     Show {
-        /// The id of the task, or its once key
+        /// ID or idempotency key of the task
         task: TaskName,
     },
     /// Submit dead tasks again
     ///
-    /// The new task has the same input and settings, and a once key that names the dead task. So each dead task is
-    /// replayed once, however often this command runs. If it died while it waited for other tasks, the new task waits
-    /// for their replays.
+    /// A replay is a new task with the same input and settings. Its idempotency key is derived from the dead task, so
+    /// each dead task is replayed only once, however often you run this command. If a task died while it was waiting
+    /// for other tasks, its replay waits for the replays of those tasks.
     ///
-    /// Flags such as --attempt-timeout or --memory replace options of these tasks, and the others stay. An amount of 0
-    /// removes it.
+    /// Flags such as --attempt-timeout or --memory replace that setting in the new tasks; all other settings are kept.
+    /// An amount of 0 removes a resource request.
     Replay(Replayed),
-    /// Remove the records of dead tasks at once
+    /// Remove the records of dead tasks immediately
     ///
-    /// If a task is a replay, the dead task that it replays is removed, too.
+    /// If a task is a replay, the dead task that it replays is removed as well.
     #[command(alias = "rm")]
     Drop(Chosen),
 }
@@ -51,7 +52,8 @@ pub enum Verb {
 pub struct Listed {
     #[command(flatten)]
     list: task_list::Args,
-    /// Print one line for all tasks of a kind whose errors differ only in numbers, paths and quoted texts
+    /// Group the tasks by type and error, and print one line for each group. Errors that differ only in numbers, paths
+    /// and quoted strings count as the same error
     #[arg(long, conflicts_with_all = ["before", "job", "schedule", "parent", "command", "key"])]
     by_error: bool,
 }
@@ -61,7 +63,7 @@ pub struct Listed {
 pub struct Replayed {
     #[command(flatten)]
     chosen: Chosen,
-    /// Run this step and all later ones again, whatever their outcomes were
+    /// Run this step and all later steps again, regardless of their stored outcomes
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
     #[command(flatten)]
@@ -71,7 +73,7 @@ pub struct Replayed {
 /// The dead tasks to replay or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
-    /// The ids of the tasks, or their once keys
+    /// IDs or idempotency keys of the tasks
     #[arg(
         required_unless_present_any = ["kind", "since", "before", "after", "all"],
         conflicts_with_all = ["kind", "since", "before", "after", "all", "lost"]
@@ -79,11 +81,11 @@ pub struct Chosen {
     tasks: Vec<TaskName>,
     #[command(flatten)]
     conditions: Conditions,
-    /// Also tasks that were lost; they may have run, and were not allowed to run twice
-    #[arg(long)]
+    /// Include lost tasks. These are at-most-once tasks that may already have run
+    #[arg(long, help_heading = headings::SELECTION)]
     lost: bool,
-    /// All tasks that failed for good
-    #[arg(long, conflicts_with_all = ["kind", "since", "before", "after"])]
+    /// Select all tasks that have failed permanently
+    #[arg(long, conflicts_with_all = ["kind", "since", "before", "after"], help_heading = headings::SELECTION)]
     all: bool,
 }
 
@@ -129,9 +131,11 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
                 output.note(if *is_child {
                     format!("{id} is left out: it is a child of {needs}, and runs again only if that task is replayed")
                 } else if *is_closing {
-                    format!("{id} is left out: its children or its undo tasks have not ended; replay it after that")
+                    format!(
+                        "{id} is left out: its children or its undo tasks have not finished; replay it when they have"
+                    )
                 } else {
-                    format!("{id} is left out: it needs {needs}, which has no result; name only {id} to run it anyway")
+                    format!("{id} is left out: it needs {needs}, which has no result; to run it anyway, name only {id}")
                 });
             }
             let Some(next) = part.next else { break };
@@ -144,8 +148,10 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
     }
     note_followers(&cluster, &first_replays, output).await;
     if has_old_replays && (changes.is_some() || !amounts.is_empty() || args.from_step.is_some()) {
-        output.warning("the changes were not applied to a task that was replayed before; replay its replay when that has failed or \
-             was cancelled");
+        output.warning(
+            "the changes were not applied to a task that was replayed before; replay its replay when that has \
+             failed or was cancelled",
+        );
     }
     Ok(())
 }
@@ -205,11 +211,13 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
         }
     }
     if let Some(count) = dropped.in_jobs {
-        let hint = "`tenure job rm NAME` removes a job, but a child goes only with its parent";
+        let hint = "`tenure job rm NAME` removes a job, but a child task is removed only with its parent";
         output.note(format!("tasks that stay with their jobs: {count}; {hint}"));
     }
     if let Some(count) = dropped.closing {
-        output.note(format!("tasks that stay while they are closing: {count}; `tenure explain` says what is left"));
+        output.note(format!(
+            "tasks that stay while they are closing: {count}; `tenure explain` shows what they wait for"
+        ));
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(dropped),

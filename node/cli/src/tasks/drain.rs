@@ -59,7 +59,7 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
 async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
-        None => (node.stored_outputs.unwrap_or(0), "the asked node runs an earlier release".to_owned()),
+        None => (node.stored_outputs.unwrap_or(0), "the contacted node runs an earlier release".to_owned()),
     };
     if left > 0 {
         frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(left, "file")));

@@ -10,6 +10,7 @@ use protocol::TaskId;
 
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
+use crate::tasks::options::headings;
 use crate::tasks::task_list::origin::Origin;
 use crate::tasks::task_list::{Args, Filter, Selection, list};
 use crate::tasks::task_name::TaskName;
@@ -20,41 +21,42 @@ use crate::tasks::task_name::TaskName;
 pub enum Verb {
     /// List the held tasks, oldest first; `-o wide` shows more of their inputs
     Ls {
-        /// Only tasks of this kind
-        #[arg(long)]
+        /// Only tasks of this type
+        #[arg(long, visible_alias = "type", help_heading = headings::FILTERS)]
         kind: Option<String>,
         #[command(flatten)]
         origin: Origin,
-        /// Only tasks with this text in the beginning of their command or input, up to about 250 bytes
-        #[arg(long, value_name = "TEXT")]
+        /// Only tasks with this string in about the first 250 bytes of their command or input
+        #[arg(long, value_name = "TEXT", help_heading = headings::FILTERS)]
         command: Option<String>,
-        /// Only tasks submitted after this one
-        #[arg(long, value_name = "TASK")]
+        /// Only tasks submitted after this task
+        #[arg(long, value_name = "TASK", help_heading = headings::PAGING)]
         after: Option<TaskName>,
         /// Maximum number of tasks to list
-        #[arg(long, default_value_t = 100)]
+        #[arg(long, default_value_t = 100, help_heading = headings::PAGING)]
         limit: u32,
     },
-    /// Let held tasks run
+    /// Allow held tasks to run
     ///
-    /// A task that the lost cluster has run then runs twice. Start times, limits and dependencies still count.
+    /// If the cluster had already run a task before the restore or recovery, that task runs a second time. Start times,
+    /// limits and dependencies still apply.
     Release(Chosen),
     /// Cancel held tasks
     ///
-    /// Tasks that need their results do not run either.
+    /// Tasks that depend on their results do not run either.
     Drop(Chosen),
 }
 
 /// The held tasks to release or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
-    /// The ids of the tasks, or their once keys
+    /// IDs or idempotency keys of the tasks
     #[arg(required_unless_present_any = ["kind", "all"], conflicts_with_all = ["kind", "all"])]
     tasks: Vec<TaskName>,
-    /// All held tasks of this kind
-    #[arg(long)]
+    /// Select all held tasks of this type
+    #[arg(long, visible_alias = "type")]
     kind: Option<String>,
-    /// All held tasks
+    /// Select all held tasks
     #[arg(long, conflicts_with = "kind")]
     all: bool,
 }
@@ -102,7 +104,7 @@ async fn decide(
         Format::Table | Format::Wide => output.line(format!("{done} tasks: {}", total.count)),
     }
     if total.count > 0 {
-        output.note("look at `tenure task held ls` again: the next undo task or date may be held, too");
+        output.note("check `tenure task held ls` again: the next undo task or scheduled run may be held, too");
     }
     match (named.len() as u64).saturating_sub(total.count) {
         0 => Ok(()),

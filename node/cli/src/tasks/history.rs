@@ -27,7 +27,7 @@ pub(super) fn lines(task: &Task) -> Vec<String> {
         let text = match failure(event) {
             Some(error) if last.is_some_and(|last| is_same(error, last)) => failed(event, task),
             Some(error) if previous == Some(error) => format!("{} with the same error", failed(event, task)),
-            None if event.is_suspended => format!("{}; ended to wait", event.text),
+            None if event.is_suspended => format!("{}; suspended to wait", event.text),
             _ => event.text.clone(),
         };
         previous = failure(event).or(previous);
@@ -94,7 +94,7 @@ mod tests {
         };
         let history = [(Assigned, 1), (Failed, 1), (Assigned, 2), (Assigned, 3)].map(event).to_vec();
         let task = Task { state: TaskState::Assigned, attempts: 3, history, ..Task::default() };
-        assert!(lines(&task)[2].ends_with("assigned; ended to wait"));
+        assert!(lines(&task)[2].ends_with("assigned; suspended to wait"));
         assert_eq!((tries(&task), error(&task)), (2, None));
     }
 

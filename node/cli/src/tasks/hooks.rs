@@ -8,34 +8,38 @@ use api::parse;
 use api::types::{NewTask, millis};
 use clap::builder::NonEmptyStringValueParser;
 use protocol::sorting::CollectTree as _;
-use sdk::handler::exec::{self, Order};
+use sdk::handler::exec::{self, ExecPayload};
 use sdk::handler::word::Word;
 
-use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder};
+use crate::tasks::options::{CommandOptions, checked_amounts, command_task, folder, headings};
 
 /// The task that a failure submits.
 #[derive(Debug, clap::Args)]
 pub(crate) struct HookArgs {
-    /// Run this shell command once after a failure; it gets the failure as JSON on stdin, and in TENURE_FAILED_TEXT
+    /// Run this shell command once after a failure. It receives the failure as JSON on stdin, and as text in the
+    /// environment variable TENURE_FAILED_TEXT
     #[arg(long, group = "hook", value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(help_heading = headings::HOOK)]
     on_failure: Option<String>,
-    /// Submit one task of this kind after a failure, with the failure as its input
-    #[arg(long, group = "hook", value_name = "KIND")]
+    /// Submit one task of this type after a failure, with the failure as its input
+    #[arg(long, group = "hook", value_name = "KIND", alias = "on-failure-type", help_heading = headings::HOOK)]
     on_failure_kind: Option<String>,
-    /// Run that command or task only on nodes with this label; repeat the flag for further labels
+    /// Run the hook only on nodes with this label; may be repeated
     #[arg(long, requires = "hook", value_parser = parse::label, value_name = "KEY=VALUE")]
+    #[arg(help_heading = headings::HOOK)]
     on_failure_needs: Vec<(String, String)>,
-    /// Amount that this command or task asks for, such as cpus=2 or memory=1GiB; repeat the flag for further resources
-    #[arg(long, requires = "hook", value_parser = parse::amount, value_name = "NAME=N")]
+    /// Resource that the hook requests, such as cpus=2 or memory=1GiB; may be repeated
+    #[arg(long, requires = "hook", value_parser = parse::amount, value_name = "NAME=N", help_heading = headings::HOOK)]
     on_failure_resource: Vec<(String, u64)>,
-    /// Time limit for one attempt of this command or task
-    #[arg(long, requires = "hook", value_parser = parse::duration, value_name = "TIME")]
+    /// Time limit for each attempt of the hook
+    #[arg(long, requires = "hook", value_parser = parse::duration, value_name = "TIME", help_heading = headings::HOOK)]
     on_failure_attempt_timeout: Option<Duration>,
-    /// Number of retries of this command or task [default: 3]
-    #[arg(long, requires = "hook", value_name = "N")]
+    /// Number of retries of the hook [default: 3]
+    #[arg(long, requires = "hook", value_name = "N", help_heading = headings::HOOK)]
     on_failure_retries: Option<u32>,
-    /// Priority of this command or task
+    /// Priority of the hook
     #[arg(long, requires = "hook", allow_negative_numbers = true, value_name = "PRIORITY")]
+    #[arg(help_heading = headings::HOOK)]
     on_failure_priority: Option<i32>,
 }
 
@@ -53,7 +57,7 @@ impl HookArgs {
             return Err(Diagnostic::new(Code::Usage, format!("--on-failure-needs has two values for `{label}`")));
         }
         if self.on_failure_kind.as_deref() == Some(exec::KIND) {
-            let why = "a hook of the kind `exec` needs a command";
+            let why = "a hook of type `exec` needs a command";
             return Err(Diagnostic::new(Code::Usage, why).hint("use --on-failure COMMAND"));
         }
         let resources = checked_amounts(&self.on_failure_resource)?;
@@ -71,7 +75,7 @@ impl HookArgs {
         };
         let command = ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into();
         let preferred_folder = Some(Word(folder(None)?.into()));
-        let order = Order { command, preferred_folder, env: options.env(), ..Order::default() };
+        let order = ExecPayload { command, preferred_folder, env: options.env(), ..ExecPayload::default() };
         Ok(Some(command_task(&order, &settings)))
     }
 }

@@ -13,21 +13,21 @@ use crate::shell::output::Format;
 /// The verbs under `kind`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List the kinds with their state, their unfinished tasks, and the number of nodes that run them
+    /// List the task types with their state, their unfinished tasks, and the number of nodes that run them
     Ls,
-    /// Start no task of a kind until it is resumed; those that run go on, and new ones wait
+    /// Stop starting tasks of a type until it is resumed; running tasks continue, and new tasks wait
     Pause {
-        /// The kind of task
+        /// The task type
         kind: String,
     },
-    /// Accept no new task of a kind until it is resumed; those that exist go on
+    /// Reject new tasks of a type until it is resumed; existing tasks still run
     Drain {
-        /// The kind of task
+        /// The task type
         kind: String,
     },
-    /// Accept and start tasks of a kind again
+    /// Accept and start tasks of a paused or draining type again
     Resume {
-        /// The kind of task
+        /// The task type
         kind: String,
     },
 }

@@ -14,13 +14,13 @@ use crate::shell::times::{self, HOUR_MS, MINUTE_MS, SECOND_MS};
 /// The verbs under `limit`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Set a limit, or replace the one with this name
+    /// Create a concurrency or rate limit, or replace the limit with this name
     ///
-    /// It holds for all tasks that name it with `--limit`. Tasks that run already continue.
+    /// The limit applies to all tasks that name it with `--limit`. Tasks that are already running continue.
     Set(Set),
-    /// List the limits, also the names that tasks use and that are not set
+    /// List the limits, including names that tasks use but that have not been set
     Ls,
-    /// Remove a limit; tasks that wait for it may start
+    /// Remove a limit, so that the tasks that wait for it can start
     Rm {
         /// Name of the limit
         name: String,
@@ -32,16 +32,17 @@ pub enum Verb {
 pub struct Set {
     /// Name of the limit
     name: String,
-    /// Number of tasks that run at the same time
+    /// Maximum number of tasks that run concurrently
     #[arg(long, value_name = "N", required_unless_present_any = ["per_second", "per_minute", "per_hour"])]
+    #[arg(visible_alias = "concurrency")]
     at_once: Option<u32>,
-    /// Number of starts per second
+    /// Maximum number of tasks that start per second
     #[arg(long, value_name = "N", conflicts_with_all = ["per_minute", "per_hour"])]
     per_second: Option<u32>,
-    /// Number of starts per minute
+    /// Maximum number of tasks that start per minute
     #[arg(long, value_name = "N", conflicts_with = "per_hour")]
     per_minute: Option<u32>,
-    /// Number of starts per hour
+    /// Maximum number of tasks that start per hour
     #[arg(long, value_name = "N")]
     per_hour: Option<u32>,
 }
@@ -105,7 +106,7 @@ fn cells(limit: &Limit) -> Vec<String> {
 
 /// Returns the parts of a limit, such as `5 at once` and `100 per minute`.
 fn in_words(limit: &Limit) -> Vec<String> {
-    limit.at_once.map(|count| format!("{count} at once")).into_iter().chain(rate(limit)).collect()
+    limit.at_once.map(|count| format!("{count} at a time")).into_iter().chain(rate(limit)).collect()
 }
 
 fn rate(limit: &Limit) -> Option<String> {

@@ -30,4 +30,6 @@ pub mod task_list;
 pub mod task_logs;
 pub mod task_name;
 pub mod task_verb;
+#[cfg(test)]
+mod tests;
 pub mod worker;

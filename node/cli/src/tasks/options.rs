@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 mod commands;
+pub(super) mod headings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,60 +22,71 @@ use crate::shell::value::shown;
 #[derive(Debug, clap::Args)]
 pub(crate) struct TaskOptions {
     /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
     retries: Option<u32>,
-    /// Wait before the first retry; it doubles with every further one
+    /// Delay before the first retry; the delay doubles with each further retry
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(visible_alias = "retry-delay", help_heading = headings::RETRIES)]
     backoff: Option<Duration>,
-    /// Longest wait before a retry; with the value of --backoff, the wait does not grow
+    /// Maximum retry delay; set it to the value of --backoff for a constant delay
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(alias = "max-retry-delay", help_heading = headings::RETRIES)]
     backoff_max: Option<Duration>,
-    /// Random part of that wait: up to a quarter more, any part of the whole, or none [default: quarter]
-    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE")]
+    /// Random variation of the retry delay: `quarter` turns 8s into 8 to 10s, `full` turns it into 0 to 8s, and `none`
+    /// leaves it unchanged [default: quarter]
+    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE", help_heading = headings::RETRIES)]
     jitter: Option<String>,
-    /// Time limit for one attempt. A command then gets SIGTERM, and SIGKILL at most two seconds later
+    /// Time limit for each attempt. A command that exceeds it receives SIGTERM, and SIGKILL at most two seconds later
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
     attempt_timeout: Option<Duration>,
-    /// Run each task at most once; it ends as `lost` if its worker dies
-    #[arg(long)]
+    /// Run each task at most once. If its worker dies, the task ends as `lost` instead of running again
+    #[arg(long, help_heading = headings::RETRIES)]
     at_most_once: bool,
-    /// Accept a task even if no worker has a handler for its kind; it waits for one
-    #[arg(long)]
+    /// Accept the task even if no worker handles its type yet, and let it wait for one. This is a switch, not the name
+    /// of a queue: tasks are routed by their type and by --needs
+    #[arg(long, help_heading = headings::SCHEDULING)]
     queue: bool,
-    /// Start each task on this date at the earliest: `02:00`, `2026-12-24 02:00`, or with an offset
+    /// Do not start a task before this time: `02:00`, `2026-12-24 02:00`, or a time with a UTC offset
     #[arg(long, value_parser = parse::date, value_name = "DATE", conflicts_with = "start_in")]
+    #[arg(alias = "eta", help_heading = headings::SCHEDULING)]
     at: Option<UnixTime>,
-    /// Start each task this long after its submission at the earliest
+    /// Do not start a task until this long after its submission
     #[arg(long = "in", value_parser = parse::duration, value_name = "TIME")]
+    #[arg(visible_alias = "delay", alias = "countdown", help_heading = headings::SCHEDULING)]
     start_in: Option<Duration>,
-    /// Let a task fail if it has not ended by this date, or this long after its submission
-    #[arg(long, value_parser = parse::when, value_name = "DATE|TIME")]
+    /// Fail a task if it has not finished by this time, or this long after its submission
+    #[arg(long, value_parser = parse::when, value_name = "DATE|TIME", help_heading = headings::SCHEDULING)]
     deadline: Option<When>,
-    /// Tasks with a higher priority come first
-    #[arg(long, allow_negative_numbers = true)]
+    /// Priority; tasks with a higher priority start first
+    #[arg(long, allow_negative_numbers = true, help_heading = headings::SCHEDULING)]
     priority: Option<i32>,
-    /// Run only on nodes with this label; repeat the flag for further labels
-    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
+    /// Run only on nodes with this label; may be repeated
+    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE", help_heading = headings::RESOURCES)]
     needs: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) resources: AskedResources,
-    /// Run only under this limit, which `tenure limit set` sets; repeat the flag for further limits
-    #[arg(long = "limit", value_name = "NAME")]
+    /// Apply this concurrency or rate limit, which you create with `tenure limit set`; may be repeated
+    #[arg(long = "limit", value_name = "NAME", help_heading = headings::SCHEDULING)]
     limits: Vec<String>,
-    /// Run only one task at a time for this key, such as `customer-17`, also if other programs name it
-    #[arg(long, value_name = "KEY")]
+    /// Run only one task at a time with this key, such as `customer-17`, including tasks that other programs submit
+    #[arg(long, value_name = "KEY", help_heading = headings::SCHEDULING)]
     one_per: Option<String>,
-    /// Let an attempt go on for this long without a master, at most 24h; two attempts may then overlap
+    /// Let an attempt keep running for this long while the cluster has no master, at most 24h. Two attempts of the task
+    /// may then overlap
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with_all = ["limits", "one_per"])]
+    #[arg(help_heading = headings::RETRIES)]
     survive_outage: Option<Duration>,
-    /// Tenant of the task; at equal priority, the tenant that holds least goes first
-    #[arg(long, value_name = "NAME")]
+    /// Tenant (customer or team) of the task. At equal priority, the tenant that currently uses the least capacity goes
+    /// first
+    #[arg(long, value_name = "NAME", help_heading = headings::SCHEDULING)]
     tenant: Option<String>,
-    /// Text that each attempt gets beside its input, such as a request id; repeat the flag for further headers
-    #[arg(long = "task-header", value_parser = header, value_name = "NAME=VALUE")]
+    /// Header that each attempt receives along with its input, such as a request ID; may be repeated
+    #[arg(long = "task-header", value_parser = header, value_name = "NAME=VALUE", help_heading = headings::RECORD)]
     headers: Vec<(String, String)>,
-    /// Time that the record of a task is kept after its end [default: 1h, if dead 4d]
+    /// Retention period of the record of a finished task [default: 1h, or 4d for a dead task]
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(visible_alias = "retention", help_heading = headings::RECORD)]
     keep: Option<Duration>,
 }
 
@@ -116,17 +128,19 @@ impl TaskOptions {
 /// The amounts that tasks ask for.
 #[derive(Debug, clap::Args)]
 pub(crate) struct AskedResources {
-    /// Number of processors that each task takes of its worker
+    /// Number of CPUs that each task reserves on its worker
     #[arg(long, value_parser = whole_number, value_name = "N")]
+    #[arg(alias = "cpus-per-task", help_heading = headings::RESOURCES)]
     cpus: Option<u64>,
-    /// Memory that each task takes of its worker, such as 8GiB; a command that uses more is stopped
-    #[arg(long, value_parser = parse::memory, value_name = "SIZE")]
+    /// Memory that each task reserves on its worker, such as 8GiB; a command that uses more is stopped
+    #[arg(long, value_parser = parse::memory, value_name = "SIZE", alias = "mem", help_heading = headings::RESOURCES)]
     memory: Option<u64>,
-    /// Number of GPUs that each task gets for itself
+    /// Number of GPUs that each task gets for its exclusive use
     #[arg(long, value_parser = whole_number, value_name = "N")]
+    #[arg(alias = "gpus-per-task", help_heading = headings::RESOURCES)]
     gpus: Option<u64>,
-    /// Amount that each task takes of another resource that workers offer; repeat the flag for further resources
-    #[arg(long, value_parser = parse::resource, value_name = "NAME=N")]
+    /// Amount of a custom resource that each task reserves on its worker, such as `licence=1`; may be repeated
+    #[arg(long, value_parser = parse::resource, value_name = "NAME=N", help_heading = headings::RESOURCES)]
     resource: Vec<(String, u64)>,
 }
 

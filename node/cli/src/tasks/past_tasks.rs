@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
+use crate::tasks::options::headings;
 use crate::tasks::states;
 use crate::tasks::task_list::command_cell;
 use crate::tasks::task_list::origin::{self, Origin};
@@ -24,31 +25,32 @@ use crate::tasks::task_name::TaskName;
 /// Conditions for ended tasks.
 #[derive(Debug, clap::Args)]
 pub struct Search {
-    /// Only tasks that were submitted with this once key, and their replays
-    #[arg(long, value_parser = parse::name)]
+    /// Only tasks that were submitted with this idempotency key, and their replays
+    #[arg(long, value_parser = parse::name, visible_alias = "idempotency-key", help_heading = headings::FILTERS)]
     key: Option<String>,
     #[command(flatten)]
     origin: Origin,
-    /// Only tasks with this text in the first 256 bytes of their command or input
-    #[arg(long, value_name = "TEXT")]
+    /// Only tasks with this string in the first 256 bytes of their command or input
+    #[arg(long, value_name = "TEXT", help_heading = headings::FILTERS)]
     command: Option<String>,
-    /// Only tasks of this kind
-    #[arg(long)]
+    /// Only tasks of this type
+    #[arg(long, visible_alias = "type", help_heading = headings::FILTERS)]
     kind: Option<String>,
     /// Only tasks in one of these states: done, failed, cancelled, lost
     #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
+    #[arg(help_heading = headings::FILTERS)]
     state: Vec<TaskState>,
-    /// Only tasks that ended since this time: 12h, 22:00 or "2026-12-24 02:00"
-    #[arg(long, value_parser = parse::past, value_name = "WHEN")]
+    /// Only tasks that finished since this time: 12h, 22:00 or "2026-12-24 02:00"
+    #[arg(long, value_parser = parse::past, value_name = "WHEN", help_heading = headings::FILTERS)]
     since: Option<UnixTime>,
-    /// Only tasks that ended before this time
-    #[arg(long, value_parser = parse::past, value_name = "WHEN")]
+    /// Only tasks that finished before this time
+    #[arg(long, value_parser = parse::past, value_name = "WHEN", help_heading = headings::FILTERS)]
     until: Option<UnixTime>,
-    /// Continue a list at the position that it has printed
-    #[arg(long, value_name = "POSITION")]
+    /// Continue an earlier listing at the position that it printed
+    #[arg(long, value_name = "POSITION", help_heading = headings::PAGING)]
     before: Option<u64>,
     /// Maximum number of tasks to list
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, help_heading = headings::PAGING)]
     limit: u32,
 }
 
@@ -112,6 +114,14 @@ pub(super) async fn show_expired(
         Format::Table | Format::Wide => describe(&task, output),
     }
     Ok(())
+}
+
+/// Returns true if the history has the task with this id, and false if it does not or cannot be read.
+pub(super) async fn is_in_history(cluster: &Cluster, id: &str) -> bool {
+    let Ok(id) = parse::task(id) else { return false };
+    let (query, mut is_found) = (TaskHistoryQuery { task: Some(id), ..TaskHistoryQuery::default() }, false);
+    let is_read = read(cluster, query, 1, |tasks| is_found |= !tasks.is_empty()).await.is_ok();
+    is_read && is_found
 }
 
 /// Returns the tasks of all jobs with this name, and warns of each gap that may hide further ones.
@@ -211,8 +221,8 @@ fn describe(task: &PastTask, output: &Output) {
         task.message.clone(),
         origin_of(task)
             .map(|origin| format!("it is {} {origin}", if task.parent.is_some() { "a" } else { "from the" })),
-        task.key.as_ref().map(|key| format!("its work has the once key {key}")),
-        Some("its record has expired; the history has no result".to_owned()),
+        task.key.as_ref().map(|key| format!("its idempotency key is {key}")),
+        Some("its record has expired; the history does not store results".to_owned()),
     ];
     lines.iter().flatten().for_each(|line| output.line(format!("  {line}")));
     for (title, text) in [("beginning of the input", &task.input), ("end of the error", &task.error)] {

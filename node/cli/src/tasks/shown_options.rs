@@ -31,7 +31,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.extend(task.hook_for.iter().map(|dead| format!("hook for {dead}")));
     let (session, key) = compat::session_and_key(task);
     words.extend(session.map(|session| format!("ends with session {session}")));
-    words.extend(key.map(|key| format!("once key {key}")));
+    words.extend(key.map(|key| format!("idempotency key {key}")));
     words.push(if task.job.is_some() {
         "kept with its job".into()
     } else {

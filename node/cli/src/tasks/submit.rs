@@ -9,10 +9,13 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task::{CANCEL, GET, SUBMIT};
+use api::text::quoted;
 use api::types::{CancelTask, Delivery, Document, NewTask, Recorded, TaskState};
 use protocol::TaskId;
 use sdk::handler::exec;
 use sdk::tasks::once_keys::KeyUse;
+use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use crate::compat::{KnownFields, is_given_up, note_if_dead};
 use crate::shell::exit::Exit;
@@ -22,7 +25,7 @@ use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{Short, Source};
 use crate::tasks::attached::Presence;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::{CommandOptions, TaskOptions, command_task, payload_task};
+use crate::tasks::options::{CommandOptions, TaskOptions, command_task, headings, payload_task};
 use crate::tasks::outputs::Outputs;
 use crate::tasks::task;
 use crate::tasks::task_name::{TaskName, answered_id};
@@ -30,23 +33,24 @@ use crate::tasks::task_name::{TaskName, answered_id};
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Kind of the task, which decides which handler runs it
+    /// Task type, which selects the handler that runs the task
     kind: String,
-    /// Input of the task, JSON or any other bytes. `-` reads stdin and `@FILE` a file, except after `--`
+    /// Input of the task: JSON or any other bytes. `-` reads stdin and `@FILE` reads a file, except after `--`
     ///
-    /// For the kind `exec`, it is a command after `--`, or JSON that names one: {"command": ["echo", "hello"]}
+    /// A task has one input, so pass several values as JSON, such as '[1, 2]'. For the task type `exec`, the input is a
+    /// command after `--`, or JSON that names a command: {"command": ["echo", "hello"]}
     #[arg(conflicts_with = "file")]
     payload: Option<OsString>,
-    /// Arguments of the command, for the kind `exec`
+    /// Arguments of the command, for the task type `exec`
     #[arg(value_name = "ARG")]
     arguments: Vec<OsString>,
-    /// Read the input from this file, `-` for stdin
+    /// Read the input from this file, or from stdin with `-`
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
     submission: Submission,
-    /// Wait until the task has ended, and print its output. If this program ends first, the task is cancelled, unless
-    /// it has stored a step, or has a --key, because other clients may wait for it, too
+    /// Wait until the task has finished, and print its output. If this program exits first, the task is cancelled,
+    /// unless it has stored a step or has a --key (other clients may then be waiting for it)
     #[arg(long)]
     wait: bool,
 }
@@ -54,8 +58,9 @@ pub struct Args {
 /// The flags that `submit` and `run` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct Submission {
-    /// Once key: a second submission with the same key returns the first task; --wait fails if that has another kind
-    #[arg(long)]
+    /// Idempotency key: a second submission with the same key returns the first task instead of creating another. With
+    /// --wait, it is an error if that task has a different type
+    #[arg(long, visible_alias = "idempotency-key")]
     pub(super) key: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
@@ -63,11 +68,13 @@ pub(super) struct Submission {
     pub(super) command_options: CommandOptions,
     #[command(flatten)]
     hook: HookArgs,
-    /// Start the task when these tasks are done; it fails if one of them ends without a result
+    /// Start the task when these tasks have succeeded; it fails if one of them finishes without a result
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]")]
+    #[arg(alias = "depends-on", help_heading = headings::SCHEDULING)]
     after: Vec<TaskName>,
-    /// Start the task when these tasks have ended, however they end
+    /// Start the task when these tasks have finished, whether or not they succeeded
     #[arg(long, value_delimiter = ',', value_name = "TASK[,TASK]", conflicts_with = "after")]
+    #[arg(help_heading = headings::SCHEDULING)]
     after_any: Vec<TaskName>,
 }
 
@@ -105,8 +112,15 @@ impl Args {
             .hint("use `tenure submit exec -- COMMAND`, or put the values into the input"));
         }
         let Some(extra) = self.arguments.first() else { return Ok(None) };
+        let program = "to run a program, use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`";
+        let hint = if self.kind == exec::KIND {
+            program.to_owned()
+        } else {
+            let array = json_array(self.payload.iter().chain(&self.arguments));
+            format!("pass several values as one JSON array, {}, or quote a string; {program}", quoted(&array))
+        };
         Err(Diagnostic::new(Code::Usage, format!("unexpected argument `{}`: a task has one input", extra.display()))
-            .hint("put the input in quotes, or use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`"))
+            .hint(hint))
     }
 
     fn read_payload(&self, is_literal: bool) -> Result<Option<Vec<u8>>, Diagnostic> {
@@ -121,11 +135,20 @@ impl Args {
     }
 }
 
+/// Returns the words as a JSON array. A word that is not JSON becomes a string, so `1 a` gives `[1, "a"]`.
+fn json_array<'a>(words: impl Iterator<Item = &'a OsString>) -> String {
+    let element = |word: &OsString| {
+        let text = word.to_string_lossy().into_owned();
+        if serde_json::from_str::<IgnoredAny>(&text).is_ok() { text } else { Value::String(text).to_string() }
+    };
+    format!("[{}]", Vec::from_iter(words.map(element)).join(", "))
+}
+
 pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let may_be_program = frame.is_last_literal && args.kind != exec::KIND;
     submit(args, frame).await.map_err(|error| match (error.code, error.hint.clone()) {
         (Code::UnknownKind, Some(hint)) if may_be_program => error.hint(format!(
-            "for a program, use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`; for a kind, {hint}"
+            "for a program, use `tenure run -- COMMAND` or `tenure submit exec -- COMMAND`; for a task type, {hint}"
         )),
         _ => error,
     })
@@ -141,7 +164,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
         }
         let order = args.submission.command_options.order(command, places)?;
-        command_task(&exec::Order { short_result, ..order }, &settings)
+        command_task(&exec::ExecPayload { short_result, ..order }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
@@ -203,7 +226,8 @@ pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Clus
         None => cluster.fetch(GET.at(&id)).await?.kind,
     };
     let Some(why) = key.conflict(id, &found) else { return Ok(()) };
-    Err(Diagnostic::new(Code::Conflict, why).hint("give each kind its own --key"))
+    Err(Diagnostic::new(Code::Conflict, why)
+        .hint("idempotency keys are shared by all task types, so use a different --key"))
 }
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
@@ -222,7 +246,9 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
         let fate = abandon(id, &cluster.timeout(GOODBYE)).await.ok();
         goes_on = fate == Some(Fate::GoesOn);
         if goes_on {
-            frame.output.note(format!("{id} goes on, because it has steps; `tenure task cancel {id}` cancels it"));
+            frame
+                .output
+                .note(format!("{id} keeps running, because it has steps; `tenure task cancel {id}` cancels it"));
         } else if fate.is_some() && !matches!(result, Ok(Exit::UNREAD)) {
             frame.output.note(format!("{id} was cancelled, because this program stopped waiting for it"));
         }
@@ -318,6 +344,20 @@ mod tests {
         let earlier = |state| Recorded { id: "t7".into(), state, ..Recorded::default() };
         assert_eq!(note_if_dead(&cluster, &earlier(Some(TaskState::Failed))).await, None);
         assert!(note_if_dead(&cluster, &earlier(None)).await.unwrap().contains("`tenure task replay t7`"));
+    }
+
+    #[test]
+    fn several_inputs_get_a_hint_with_their_json_array() {
+        use clap::{Args as _, FromArgMatches as _};
+        for (line, expected) in [
+            ("submit add 1 2", "JSON array, '[1, 2]'"),
+            ("submit greet world true", r#"'["world", true]'"#),
+            ("submit exec echo hi", "to run a program"),
+        ] {
+            let matches = Args::augment_args(clap::Command::new("submit")).get_matches_from(line.split(' '));
+            let hint = Args::from_arg_matches(&matches).unwrap().command(false).unwrap_err().hint.unwrap();
+            assert!(hint.contains(expected), "{line}: {hint}");
+        }
     }
 
     #[test]

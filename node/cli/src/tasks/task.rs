@@ -18,6 +18,7 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::times;
+use crate::tasks::options::headings;
 use crate::tasks::outputs::{CommandOutput, Copied, OutputError, Outputs};
 use crate::tasks::steps::{standing, timeline};
 use crate::tasks::task_name::TaskName;
@@ -26,17 +27,17 @@ use crate::tasks::{cut, description, history, past_tasks, states};
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Conditions {
-    /// Only tasks of this kind
-    #[arg(long)]
+    /// Only tasks of this type
+    #[arg(long, visible_alias = "type", help_heading = headings::SELECTION)]
     pub(crate) kind: Option<String>,
-    /// Only tasks submitted within this time, such as 1h; the time without a master does not count
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    /// Only tasks submitted within this period, such as 1h; time during which the cluster had no master does not count
+    #[arg(long, value_parser = parse::duration, value_name = "TIME", help_heading = headings::SELECTION)]
     pub(crate) since: Option<Duration>,
-    /// Only tasks submitted before this one
-    #[arg(long, value_name = "TASK")]
+    /// Only tasks submitted before this task
+    #[arg(long, value_name = "TASK", help_heading = headings::SELECTION)]
     pub(crate) before: Option<TaskName>,
-    /// Only tasks submitted after this one
-    #[arg(long, value_name = "TASK")]
+    /// Only tasks submitted after this task
+    #[arg(long, value_name = "TASK", help_heading = headings::SELECTION)]
     pub(crate) after: Option<TaskName>,
 }
 
@@ -45,17 +46,19 @@ pub(crate) struct Conditions {
 pub struct Purge {
     #[command(flatten)]
     conditions: Conditions,
-    /// Remove the records of done and cancelled tasks instead, with their results and once keys
+    /// Instead of waiting tasks, remove the records of done and cancelled tasks, with their results and idempotency
+    /// keys
     #[arg(long, conflicts_with = "reason")]
     ended: bool,
-    /// Remove all such tasks
+    /// Select all waiting tasks, or all done and cancelled tasks with --ended
     #[arg(
         long,
         required_unless_present_any = ["kind", "since", "before", "after"],
         conflicts_with_all = ["kind", "since", "before", "after"]
     )]
+    #[arg(help_heading = headings::SELECTION)]
     all: bool,
-    /// Reason, which is shown with the tasks
+    /// Reason to show with the removed tasks
     #[arg(long, default_value = "removed by an operator")]
     reason: String,
 }
@@ -110,7 +113,7 @@ impl WaitState {
         let Some(timeout) = frame.timeout else { return answer.await };
         let left = timeout.saturating_sub(self.begin.elapsed()).saturating_add(LAST_ANSWER);
         tokio::time::timeout(left, answer).await.unwrap_or_else(|_| {
-            let why = format!("not done within {}: the cluster does not answer", parse::duration_text(timeout));
+            let why = format!("not done within {}: the cluster does not respond", parse::duration_text(timeout));
             Err(Diagnostic::new(Code::Timeout, why).hint("the task may continue; check it with `tenure task get`"))
         })
     }
@@ -276,7 +279,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
                 output.line(format!("  {standing}"));
             }
             if let Some(restarts) = task.restarts {
-                output.line(format!("  has begun anew {}", counted(restarts, "time")));
+                output.line(format!("  has been restarted {}", counted(restarts, "time")));
             }
             if let Some(signals) = task.queued_signals {
                 output.line(format!("  has {} in its queue", counted(signals, "signal")));
@@ -292,7 +295,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
                 output.line(format!("  it replays {dead}"));
             }
             if let Some(key) = &task.first_key {
-                output.line(format!("  its work has the once key {key}"));
+                output.line(format!("  its idempotency key is {key}"));
             }
             if let Some(replay) = &task.replay {
                 output.line(format!("  it was replayed as {replay}"));
@@ -303,7 +306,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
                 output.line(format!("  options: {}", super::shown_options::options_in_words(task, options)));
             }
             if let Some(date) = &task.kept_until {
-                output.line(format!("  it is kept until {date}, unless room is short"));
+                output.line(format!("  it is kept until {date}, unless the cluster runs short of space"));
             }
             print_usage(task, output);
             if let Some(input) = input {
@@ -337,7 +340,7 @@ pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> S
     let pause = match retries {
         0 => String::new(),
         1 => format!(", after {first}"),
-        _ => format!(", the first after {first} and each later one after twice the time{bound}"),
+        _ => format!(", the first after {first} and each later retry after twice the previous delay{bound}"),
     };
     let used = failures.min(retries);
     let limit = if worker_deaths > worker_deaths_max { String::new() } else { format!(" of {worker_deaths_max}") };
@@ -350,7 +353,7 @@ fn print_usage(task: &Task, output: &Output) {
     let report = task.output().filter(|_| task.kind == exec::KIND);
     let Some(usage) = report.and_then(|report| Usage::parse(&report)) else { return };
     if let Some(time) = usage.cpu_time {
-        output.line(format!("  processor time: {}", times::rounded(millis(time))));
+        output.line(format!("  CPU time: {}", times::rounded(millis(time))));
     }
     if let Some(bytes) = usage.peak_memory {
         output.line(format!("  peak memory: at least {}", Resources::amount_text("memory", bytes)));
@@ -388,7 +391,7 @@ mod tests {
     #[test]
     fn the_budget_shows_failures_apart_from_dead_workers() {
         let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
-        let pause = "the first after 1s and each later one after twice the time";
+        let pause = "the first after 1s and each later retry after twice the previous delay";
         assert_eq!(budget_in_words(&budget, None), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
         assert!(budget_in_words(&budget, Some(5_000)).contains("time, up to 5s;"));
         assert!(budget_in_words(&Budget { worker_deaths: 4, ..budget }, None).ends_with("dead workers: 4"));

@@ -35,7 +35,7 @@ pub struct Args {
 /// Flags of `ps`.
 #[derive(Debug, clap::Args)]
 pub struct PsArgs {
-    /// Also tasks that have ended
+    /// Include finished tasks
     #[arg(short, long)]
     all: bool,
     #[command(flatten)]

@@ -17,72 +17,77 @@ use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 /// The verbs under `task`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Show one task with its history, steps, options, input, and result or error
+    /// Show a task with its history, steps, options, input, and result or error
     Get {
-        /// The id of the task, or its once key
+        /// ID or idempotency key of the task
         task: TaskName,
     },
     /// List tasks, newest first
     ///
-    /// AGE is the time since the task was submitted. DURATION is the time of its last attempt. COMMAND is the
-    /// beginning of its command or input, and FROM its job, schedule or parent. `-o wide` has the longer INPUT in
-    /// place of COMMAND.
+    /// KIND is the task type. AGE is the time since the task was submitted, and DURATION is the running time of its
+    /// last attempt. COMMAND is the beginning of its command or input, and FROM is its job, schedule or parent. `-o
+    /// wide` replaces COMMAND with the longer column INPUT.
     Ls(task_list::Args),
-    /// List ended tasks of the last 30 days, the last end first
+    /// List the tasks that finished in the last 30 days, most recent first
     ///
-    /// The history has tasks whose records have expired, too. A warning names each period of which the cluster
-    /// lacks tasks. `-o wide` adds the worker, more of the command or input, and the once key.
+    /// The history includes tasks whose records have expired. If the history has a gap, a warning names the period. `-o
+    /// wide` adds the worker, more of the command or input, and the idempotency key.
     History(past_tasks::Search),
-    /// Print the output of a task, also while it runs
+    /// Print the log of a running or finished task
     ///
-    /// This is all that its command has written to stdout and stderr, or what its handler has logged. The node that ran the
-    /// task keeps it, and the end of a failure's log outlives that node. `tenure task get` shows the result.
+    /// The log is everything that the task's command has written to stdout and stderr, or that its handler has logged.
+    /// It is stored on the node that ran the task. For a failed task, the end of the log remains available even if that
+    /// node is lost. To see the result of a task, use `tenure task get`.
     #[command(alias = "log")]
     Logs(task_logs::Args),
-    /// Wait until tasks have ended, and print their results; with several tasks, each result ends with a newline
+    /// Wait until tasks have finished, and print their results; with several tasks, each result ends with a newline
     Wait {
-        /// The ids of the tasks, or their once keys
+        /// IDs or idempotency keys of the tasks
         #[arg(required = true)]
         tasks: Vec<TaskName>,
     },
-    /// List the steps of a task in their order, with their times, values and children
+    /// List the steps of a task in order, with their times, values and children
     ///
-    /// `-o wide` shows more of each value or error, and `-o json` all of it.
+    /// `-o wide` shows more of each value or error, and `-o json` shows all of it. The steps expire together with the
+    /// record of the task.
     Steps(signals::NamedTask),
-    /// Send a signal to a task, also before it waits for it
+    /// Send a signal to a task, even if the task is not waiting for it yet
     ///
-    /// The same signal may be sent again. One with another value, or one after the timeout of its wait, is refused.
-    /// Only a signal at which the task is paused, because it cannot read the value, can be replaced.
+    /// Sending the same signal again is allowed. A signal is rejected if it was already sent with a different value, or
+    /// if the wait for it has timed out. A signal can be replaced only if the task is paused because it cannot read the
+    /// value.
     Signal(signals::SignalArgs),
-    /// End a sleep or the rest before a retry of a step, or let a wait for a signal time out; also before the wait has begun
+    /// End a sleep or a step's retry delay early, or make a wait for a signal time out, even before the wait has begun
     Skip(signals::SkipArgs),
-    /// Let paused tasks go on at once, if necessary with another value, input or result
+    /// Resume paused tasks immediately, optionally with a different step value, input or result
     ///
-    /// A value is JSON, or a text, which is sent as a JSON string. `-` reads stdin and `@FILE` a file. `tenure explain`
-    /// says why a task is paused.
+    /// A value is JSON, or plain text, which is sent as a JSON string. `-` reads stdin and `@FILE` reads a file. To
+    /// find out why a task is paused, use `tenure explain`.
     Resume(resume::Args),
-    /// Cancel tasks that have not ended
+    /// Cancel tasks that have not finished
     Cancel(cancel::Args),
     /// Submit dead tasks again; short for `tenure task dead replay`
     #[command(visible_alias = "retry")]
     Replay(dead_tasks::Replayed),
-    /// Remove tasks that wait for a worker, or the records of ended ones
+    /// Remove waiting tasks, or the records of finished tasks
     ///
-    /// Without --ended, only waiting tasks are removed, so there is no --state. Tasks that run continue. A client that waits for a
-    /// removed task sees it as cancelled.
+    /// Without --ended, only waiting tasks are removed, which is why there is no --state flag. Running tasks continue.
+    /// A client that waits for a removed task sees it as cancelled.
     Purge(Purge),
-    /// Erase ended tasks with their outputs, logs and history, on all nodes
+    /// Erase finished tasks with their outputs, logs and history, on all nodes
     ///
-    /// This cannot be undone, and it frees their once keys. Exits with 1 if a task is unknown or must stay.
+    /// This cannot be undone. The idempotency keys of the tasks can then be used again. Exits with 1 if a task is
+    /// unknown or cannot be erased yet.
     Erase {
-        /// The ids of the tasks, or their once keys
+        /// IDs or idempotency keys of the tasks
         #[arg(required = true, value_name = "TASK")]
         tasks: Vec<TaskName>,
     },
-    /// List, replay and drop dead tasks: those that failed for good or were lost
+    /// Manage the dead-letter queue: list, replay and drop tasks that failed permanently or were lost
     #[command(subcommand)]
     Dead(dead_tasks::Verb),
-    /// List, release and drop the at-most-once tasks and undo tasks that wait after a restore or a recovery
+    /// List, release and drop held tasks: at-most-once tasks and undo tasks that wait for an operator's approval after
+    /// a restore or a recovery
     #[command(subcommand)]
     Held(held_tasks::Verb),
 }

@@ -22,26 +22,31 @@ use crate::tasks::drain;
 /// The verbs under `worker`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List the workers outside of the nodes, with their kinds and their load
+    /// List the external workers with their task types and their load
     Ls(ListArgs),
-    /// Run a program for every task of a kind
+    /// Act as an external worker that runs a program for each task of a type
     ///
-    /// The program gets the input of the task on stdin, and its stdout becomes the result. TENURE_TASK, TENURE_ATTEMPT
-    /// and TENURE_FENCE name the attempt. What the program writes to the file TENURE_CHECKPOINT is there again when
-    /// another attempt continues the task. The last line of the file TENURE_PROGRESS, such as `42% frame 42`, is shown
-    /// with the task. An exit code other than 0 means that the attempt has failed.
+    /// The program receives the input of the task on stdin, and its stdout becomes the result. An exit code other than
+    /// 0 fails the attempt.
     ///
-    /// The program inherits all other variables, also TENURE_TOKEN. To keep the token from it, use --token-file instead.
+    /// The environment variables TENURE_TASK, TENURE_ATTEMPT and TENURE_FENCE hold the task ID, the attempt and its
+    /// fencing token. Anything that the program writes to the file named by TENURE_CHECKPOINT is restored for the next
+    /// attempt of the task. The last line of the file named by TENURE_PROGRESS, such as `42% frame 42`, is shown with
+    /// the task.
     ///
-    /// SIGTERM ends this command when its running tasks have ended.
+    /// The program inherits all other environment variables, including TENURE_TOKEN. To hide the token from the
+    /// program, pass it with --token-file instead.
+    ///
+    /// After SIGTERM, the worker waits for its running tasks to finish, and then exits.
     Exec(ExecArgs),
-    /// Give a node or an outside worker no new tasks, and wait until those that it runs have ended
+    /// Stop assigning tasks to a node or an external worker, and wait until its running tasks have finished
     ///
-    /// A node then hands its outputs over. It stays drained when it restarts, and so do the outside workers there.
+    /// A node then transfers its stored task outputs to other nodes. It stays drained after a restart, and so do the
+    /// external workers at that node.
     ///
-    /// Without --timeout, this waits as long as that takes.
+    /// Without --timeout, this command waits indefinitely.
     Drain(Whom),
-    /// Give a drained node or outside worker tasks again
+    /// Assign tasks to a drained node or external worker again
     Undrain(Whom),
 }
 

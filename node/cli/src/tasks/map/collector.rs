@@ -83,13 +83,13 @@ impl Collector<'_> {
         };
         let (cancelled, left) = (cancellation.cancelled, cancellation.left);
         note(cancelled > 0, &format!("stopped: {cancelled} unfinished tasks were cancelled"));
-        note(unprinted > 0, &format!("{unprinted} more lines have ended, but are not printed; see `tenure task ls`"));
-        let later = "the cluster cancels them when it notices that this program has ended";
-        note(left > 0, &format!("not cancelled in time: {left}; {later}"));
         note(
-            !is_known,
-            "there was no answer to the last submission; `tenure task ls` shows if its tasks were recorded",
+            unprinted > 0,
+            &format!("{unprinted} more lines have finished, but were not printed; see `tenure task ls`"),
         );
+        let later = "the cluster cancels them when it notices that this program has exited";
+        note(left > 0, &format!("not cancelled in time: {left}; {later}"));
+        note(!is_known, "the last submission got no response; `tenure task ls` shows whether its tasks were recorded");
     }
 
     /// Prints the results that this process has, also those behind a line that has not ended.

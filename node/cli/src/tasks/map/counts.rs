@@ -17,7 +17,13 @@ pub(super) struct Counts {
     cancelled: u64,
     /// True if a line may have failed because it is no JSON.
     may_need_json: bool,
-    /// Number of lines for which the command was run more than once.
+    /// True if a line has failed because its node cannot use the working directory.
+    lacks_directory: bool,
+    /// Number of lines that ran again after a failure.
+    retried: u64,
+    /// Number of lines that ran again because their worker died or stopped.
+    interrupted: u64,
+    /// Number of lines that ran again for neither reason, for example because an output was lost.
     repeated: u64,
     /// Number of outputs that are cut in a way that only gets a warning.
     cut: u64,
@@ -41,7 +47,10 @@ impl Counts {
             _ => self.failed += u64::from(ended.failure.is_some()),
         }
         self.may_need_json |= ended.may_need_json;
-        self.repeated += u64::from(ended.attempts > 1);
+        self.lacks_directory |= ended.lacks_directory;
+        self.retried += u64::from(ended.was_retried);
+        self.interrupted += u64::from(ended.was_interrupted);
+        self.repeated += u64::from(ended.attempts > 1 && !ended.was_retried && !ended.was_interrupted);
         self.cut += u64::from(is_cut && ended.lack.is_none());
         self.lacking += u64::from(ended.lack.is_some());
     }
@@ -56,7 +65,7 @@ impl Counts {
     pub(super) fn progress(&mut self, open: usize, waiting: usize, first: Option<&str>, output: &Output) {
         let mut text = format!("{} lines done, {} of them failed, {open} in progress", self.lines, self.failed);
         if waiting > 0 {
-            text.push_str(&format!(", {waiting} ended but waiting for an earlier line"));
+            text.push_str(&format!(", {waiting} finished but waiting for an earlier line"));
         }
         if let Some(first) = first {
             text.push_str(&format!("; {first}"));
@@ -76,15 +85,13 @@ impl Counts {
     }
 
     pub(super) fn finish(self, output: &Output) -> Exit {
-        if self.repeated > 0 {
-            let flag = self.retries.map(|retries| format!(" (--retries {retries})")).unwrap_or_default();
-            output.note(format!(
-                "{} of {} lines were run more than once, because the command failed{flag} or the node died",
-                self.repeated, self.lines
-            ));
-        }
+        let flag = self.retries.map(|retries| format!(" (--retries {retries})")).unwrap_or_default();
+        let retried = format!("lines were run more than once, because the command failed{flag}");
         for (count, what) in [
-            (self.cut, "outputs are not whole"),
+            (self.retried, retried.as_str()),
+            (self.interrupted, "lines were run more than once, because their worker died or stopped"),
+            (self.repeated, "lines were run more than once"),
+            (self.cut, "outputs are truncated"),
             (self.lacking, "outputs are missing or incomplete"),
             (self.failed, "lines failed"),
             (self.lost, "lines were lost"),
@@ -94,8 +101,16 @@ impl Counts {
                 output.note(format!("{count} of {} {what}", self.lines));
             }
         }
+        if self.lacks_directory {
+            output.note(
+                "hint: Tenure copies no files; share the directory with the nodes, or use --folder to choose a \
+                 directory that they all have",
+            );
+        }
         if self.may_need_json {
-            output.note("hint: a failed line is no JSON; if the handler takes JSON, pass the lines through `jq -R .`");
+            output.note(
+                "hint: a failed line is not valid JSON; if the handler takes JSON, pass the lines through `jq -R .`",
+            );
         }
         if self.failed + self.lost + self.cancelled + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
     }
@@ -113,5 +128,14 @@ mod tests {
         }
         counts.add_unstarted();
         assert_eq!((counts.failed, counts.cancelled, counts.lost), (1, 2, 1));
+    }
+
+    #[test]
+    fn a_repeated_line_is_counted_for_each_of_its_causes() {
+        let mut counts = Counts::default();
+        for (was_retried, was_interrupted) in [(true, false), (true, true), (false, false)] {
+            counts.add(&Ended { attempts: 3, was_retried, was_interrupted, ..Ended::default() }, false);
+        }
+        assert_eq!((counts.retried, counts.interrupted, counts.repeated), (2, 1, 1));
     }
 }

@@ -1,7 +1,7 @@
 //! A line whose task has ended, with its output.
 
 use api::diagnostic::Diagnostic;
-use api::types::{self, TaskState};
+use api::types::{self, ReleaseCause, TaskEvent, TaskEventKind, TaskState};
 use sdk::handler::exec;
 use serde::de::IgnoredAny;
 
@@ -16,6 +16,10 @@ pub(super) struct Ended {
     /// The state of its task. A refused line has the default.
     pub(super) state: TaskState,
     pub(super) attempts: u32,
+    /// True if an attempt failed or timed out, and another attempt followed.
+    pub(super) was_retried: bool,
+    /// True if an attempt was taken back from a worker that died or stopped, and another attempt followed.
+    pub(super) was_interrupted: bool,
     /// The output of the command, also if the command failed.
     pub(super) output: CommandOutput,
     /// True if the output is the result of another kind than `exec`. It gets a line of its own.
@@ -27,6 +31,8 @@ pub(super) struct Ended {
     pub(super) failure: Option<String>,
     /// True if the task has failed, and its input was the line itself, which is no JSON.
     pub(super) may_need_json: bool,
+    /// True if the command could not start because its node cannot use the working directory.
+    pub(super) lacks_directory: bool,
     /// The reason why the output cannot be delivered whole.
     pub(super) lack: Option<String>,
     /// Number of times that the line was run again because its output was missing.
@@ -47,8 +53,12 @@ impl Ended {
             && view.kind != exec::KIND
             && is_input
             && serde_json::from_slice::<IgnoredAny>(text).is_err();
+        let earlier = || view.history.iter().filter(|event| (1..view.attempts).contains(&event.attempt));
         Self {
             task,
+            was_retried: earlier().any(is_failure),
+            was_interrupted: earlier().any(|event| event.event == TaskEventKind::Released && !is_failure(event)),
+            lacks_directory: view.kind == exec::KIND && view.message.as_deref().is_some_and(is_about_directory),
             state: view.state.clone(),
             may_need_json,
             attempts: history::tries(view),
@@ -82,6 +92,17 @@ impl Ended {
     }
 }
 
+/// Returns true if an event ends an attempt that has failed or exceeded its time limit.
+fn is_failure(event: &TaskEvent) -> bool {
+    event.event == TaskEventKind::Failed || event.cause == Some(ReleaseCause::TimedOut)
+}
+
+/// Returns true for the error of a node that cannot start a command in its directory. Earlier releases say "folder".
+/// The error of a command that has started begins with its exit code or signal.
+fn is_about_directory(message: &str) -> bool {
+    ["the directory `", "the folder `"].into_iter().any(|start| message.starts_with(start))
+}
+
 /// Maximum number of further runs for a missing output. A node may lose every file that it writes.
 const REMAKES_MAX: u32 = 2;
 
@@ -98,6 +119,23 @@ mod tests {
         {
             let line = Item { text: text.into(), payload: payload.into(), ..Item::default() };
             assert_eq!(Ended::new(Task { line, id: "t1".into() }, &view).may_need_json, may_need, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_history_tells_a_retry_from_an_interruption() {
+        use TaskEventKind::{Failed, Released};
+        for (event, cause, expected) in [
+            (Failed, None, (true, false)),
+            (Released, Some(ReleaseCause::TimedOut), (true, false)),
+            (Released, Some(ReleaseCause::Evidence), (false, true)),
+        ] {
+            let first = TaskEvent { attempt: 1, event, cause, ..TaskEvent::default() };
+            // The failure of the last attempt has caused no further run.
+            let last = TaskEvent { attempt: 2, event: Failed, ..TaskEvent::default() };
+            let view = types::Task { attempts: 2, history: vec![first, last], ..types::Task::default() };
+            let ended = Ended::new(Task::default(), &view);
+            assert_eq!((ended.was_retried, ended.was_interrupted), expected);
         }
     }
 

@@ -83,22 +83,37 @@ use crate::tasks::outputs::Copied;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = NOTES,
-    mut_arg("backoff", |flag| flag.help("Wait before the first retry; it doubles with every further one [default for a command: 250ms]")),
-    mut_arg("retries", |flag| flag.help("Number of retries for a line that has failed [default for a command: 2, or 0 with --at-most-once]")),
-    mut_arg("keep", |flag| flag.help("Time that an ended task or job is kept, at least 2m [default: 1h, if dead 4d, for a job 3d]")),
-    mut_arg("folder", |flag| flag.help("Run the commands in this folder, relative to the current one [default: the current one]"))
+    mut_arg("backoff", |flag| flag.help(
+        "Delay before the first retry; the delay doubles with each further retry [default for a command: 250ms]"
+    )),
+    mut_arg("retries", |flag| flag.help(
+        "Number of retries for a line that has failed [default for a command: 2, or 0 with --at-most-once]"
+    )),
+    mut_arg("start_in", |flag| flag.help(
+        "Do not start a task until this long after its submission. This does not space out the starts; for that, use \
+         a rate limit with --limit"
+    )),
+    mut_arg("keep", |flag| flag.help(
+        "Retention period of a finished task or job, at least 2m [default: 1h, 4d for a dead task, 3d for a job]"
+    )),
+    mut_arg("folder", |flag| flag.help(
+        "Run the commands in this directory, which must exist on the nodes because Tenure copies no files. A relative \
+         path starts at the current directory [default: the current directory]"
+    ))
 )]
 pub struct Args {
-    /// Run the lines as a job with this name, which goes on without this program; repeat the command to resume it
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    /// Run the lines as a job with this name. The job keeps running if this program exits; repeat the command to resume
+    /// it
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), alias = "job-name")]
     job: Option<String>,
-    /// Exit as soon as the cluster has all lines of the job
+    /// Exit as soon as the cluster has received all lines of the job
     #[arg(long, requires = "job", conflicts_with = "results")]
     detach: bool,
-    /// Maximum number of tasks at a time [default: 256, for a job no limit]
+    /// Maximum number of tasks in progress at the same time [default: 256, or no limit with --job]
     #[arg(short, long, value_name = "N", value_parser = at_a_time)]
+    #[arg(visible_alias = "concurrency", aliases = ["at-once", "max-procs"])]
     jobs: Option<NonZeroU32>,
-    /// Stop when this many lines have failed, and cancel the others
+    /// Stop when this many lines have failed, and cancel the remaining lines
     #[arg(long, value_name = "N")]
     max_failures: Option<NonZeroU64>,
     #[command(flatten)]
@@ -112,28 +127,28 @@ pub struct Args {
 }
 
 const NOTES: &str = "\
-Without --null, lines end with LF, CRLF or CR. Empty lines and byte order marks are skipped. If the command \
-cannot run for a line, that line is reported as failed, and the others continue.
+Without --null, lines end with LF, CRLF or CR. Empty lines and byte order marks are skipped. If the command cannot \
+run for a line, that line is reported as failed, and the other lines continue.
 
-Outputs are printed whole, unchanged and in the order of the lines. If all copies of a large output are lost \
-before it is printed, the line runs again, except with --at-most-once.
+Outputs are printed complete, unchanged and in the order of the input lines. If all copies of a large output are lost \
+before it is printed, the line runs again, unless you pass --at-most-once.
 
-The hook of --on-failure runs for each failed line, and with --job once for the whole job.
+The --on-failure hook runs once for each failed line. With --job, it runs once for the whole job.
 
-While it runs, a command can report its progress: the last line of the file TENURE_PROGRESS, such as `42% frame 42`, is \
-shown for the first line that has not ended.
+A running command can report its progress by writing a line such as `42% frame 42` to the file named by \
+TENURE_PROGRESS. The last line of that file is shown for the first unfinished input line.
 
-With --job, the whole input is read first, and Ctrl-C only detaches; see `tenure help job`. The following holds \
-without it.
+With --job, the whole input is read first, and Ctrl-C only detaches from the job; see `tenure help job`. The \
+remaining paragraphs describe a run without --job.
 
-A slow line does not stop the others. Their outputs wait for it in memory, and no further line begins when they take \
-64 MiB.
+A slow line does not hold up the work on later lines. Their outputs wait in memory until the slow line has been \
+printed. When these outputs reach 64 MiB, no further line starts.
 
-The records of received outputs give way when the cluster is short of room. If it is full nevertheless, this program \
-waits.
+When the cluster is short of space, it evicts the records of tasks whose outputs this program has received. If the \
+cluster is still full, this program waits.
 
-If this program ends first, the commands that still run are stopped. With -o jsonl, it then prints every line that has \
-ended, also those after an unfinished one.";
+If this program exits early, the commands that are still running are stopped. With -o jsonl, it first prints every \
+finished line, including lines that come after an unfinished line.";
 
 /// Runs the verb.
 ///

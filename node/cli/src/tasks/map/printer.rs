@@ -23,7 +23,8 @@ use crate::tasks::outputs::{Copied, OutputError, Outputs, ResultsFolder};
 /// The flag for the destination of outputs.
 #[derive(Debug, clap::Args)]
 pub(super) struct ResultsArgs {
-    /// Write the output of line N to N.out in this folder instead of stdout; to N.failed if it fails, and stderr to N.err
+    /// Save the outputs in this directory instead of printing them. The stdout of line N goes to N.out, or to N.failed
+    /// if the line fails, and its stderr goes to N.err
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
 }

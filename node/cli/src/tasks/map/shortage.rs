@@ -23,7 +23,7 @@ impl Shortage {
     pub(super) fn note(&self, why: &str) {
         if self.noted.get().is_none_or(|noted| noted.elapsed() >= NOTES_EVERY) {
             self.noted.set(Some(Instant::now()));
-            self.output.note(format!("waiting for room: {why}"));
+            self.output.note(format!("waiting for space in the cluster: {why}"));
         }
     }
 

@@ -8,45 +8,51 @@ use api::parse;
 use api::types::{ChangedOptions, Jitter, millis};
 
 use super::{AskedResources, check_needs, header};
+use crate::tasks::options::headings;
 
 /// New options for tasks that run again.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Changes {
-    /// New time limit for one attempt; 0s removes it
+    /// New time limit for each attempt; 0s removes the limit
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
     attempt_timeout: Option<Duration>,
     /// New number of retries after failed attempts
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
     retries: Option<u32>,
-    /// New wait before the first retry
+    /// New delay before the first retry
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(visible_alias = "retry-delay", help_heading = headings::RETRIES)]
     backoff: Option<Duration>,
-    /// New longest wait before a retry
+    /// New maximum retry delay
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(alias = "max-retry-delay", help_heading = headings::RETRIES)]
     backoff_max: Option<Duration>,
-    /// New random part of that wait
-    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE")]
+    /// New random variation of the retry delay
+    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE", help_heading = headings::RETRIES)]
     jitter: Option<String>,
     /// New priority
-    #[arg(long, allow_negative_numbers = true)]
+    #[arg(long, allow_negative_numbers = true, help_heading = headings::SCHEDULING)]
     priority: Option<i32>,
-    /// Add or replace a label that the node must have; can be repeated
-    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE")]
+    /// Add or replace a label that the node must have; may be repeated
+    #[arg(long, value_parser = parse::label, value_name = "KEY=VALUE", help_heading = headings::RESOURCES)]
     needs: Vec<(String, String)>,
-    /// Remove the need for this label; can be repeated
-    #[arg(long, value_parser = name, value_name = "KEY")]
+    /// Stop requiring this label; may be repeated
+    #[arg(long, value_parser = name, value_name = "KEY", help_heading = headings::RESOURCES)]
     without_label: Vec<String>,
-    /// Add or replace a header; can be repeated
+    /// Add or replace a header; may be repeated
     #[arg(long = "task-header", alias = "header", value_parser = header, value_name = "NAME=VALUE")]
+    #[arg(help_heading = headings::RECORD)]
     headers: Vec<(String, String)>,
-    /// Remove this header; can be repeated
-    #[arg(long, value_parser = name, value_name = "NAME")]
+    /// Remove this header; may be repeated
+    #[arg(long, value_parser = name, value_name = "NAME", help_heading = headings::RECORD)]
     without_header: Vec<String>,
-    /// New tenant; an empty name removes it
-    #[arg(long, value_name = "NAME")]
+    /// New tenant; an empty name removes the tenant
+    #[arg(long, value_name = "NAME", help_heading = headings::SCHEDULING)]
     tenant: Option<String>,
-    /// New time that the record is kept after its end; a task of a job stays as long as its job
+    /// New retention period of the record of the finished task; a task in a job is kept as long as its job
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    #[arg(visible_alias = "retention", help_heading = headings::RECORD)]
     keep: Option<Duration>,
     #[command(flatten)]
     pub(crate) resources: AskedResources,

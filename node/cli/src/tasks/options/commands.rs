@@ -10,31 +10,37 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::NewTask;
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use protocol::sorting::CollectTree as _;
-use sdk::handler::exec::Order;
+use sdk::handler::exec::ExecPayload;
 use sdk::handler::word::Word;
 
-/// The folder and the variables of a command.
+use crate::tasks::options::headings;
+
+/// The working directory and the environment variables of a command.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 pub(crate) struct CommandOptions {
-    /// Run the command in this folder [default: the current one; where that is missing, a program from PATH runs in an
-    /// empty one]
+    /// Run the command in this directory; Tenure copies no files to the node [default: the current directory; on a node
+    /// that lacks it, a program from PATH runs in an empty directory]
     #[arg(long, value_name = "FOLDER")]
+    #[arg(visible_alias = "workdir", aliases = ["chdir", "cwd", "directory"], help_heading = headings::ENVIRONMENT)]
     folder: Option<PathBuf>,
-    /// Variable for the command and its hook; a name alone passes on your own value; repeat the flag for further variables
+    /// Set an environment variable for the command and its hook. NAME without a value passes on the value from your own
+    /// environment; may be repeated
     #[arg(long, value_parser = OsStringValueParser::new().try_map(|text| variable(&text)), value_name = "NAME[=VALUE]")]
+    #[arg(help_heading = headings::ENVIRONMENT)]
     env: Vec<(String, Word)>,
 }
 
 impl CommandOptions {
     /// Returns a command with these options. Only a named folder, or one with the program, is needed on every node.
-    pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<Order, Diagnostic> {
+    pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
-        let order = Order { command: command.into_iter().map(Word).collect(), env: self.env(), ..Order::default() };
+        let order =
+            ExecPayload { command: command.into_iter().map(Word).collect(), env: self.env(), ..ExecPayload::default() };
         Ok(if self.folder.is_some() || is_in_folder {
-            Order { folder: Some(self.folder()?), ..order }
+            ExecPayload { folder: Some(self.folder()?), ..order }
         } else {
-            Order { preferred_folder: knows_places.then_some(self.folder()?), ..order }
+            ExecPayload { preferred_folder: knows_places.then_some(self.folder()?), ..order }
         })
     }
 
@@ -68,7 +74,7 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
         return Ok(given.to_owned());
     }
     let current = std::env::current_dir()
-        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot find the current folder: {error}")))?;
+        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot find the current directory: {error}")))?;
     let is_current = |named: &PathBuf| {
         let ids = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
         named.is_absolute() && ids(named).is_some() && ids(named) == ids(&current)

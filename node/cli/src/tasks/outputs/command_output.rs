@@ -76,8 +76,8 @@ impl CommandOutput {
         if self.cut().is_none_or(|cut| cut.stdout_bytes == 0) {
             return Ok(());
         }
-        let hint =
-            "nodes before release 0.8.0 and `tenure worker exec` keep no more; `tenure task logs` may have the rest";
+        let hint = "`tenure worker exec` and nodes before release 0.8.0 keep only the end of a large output; \
+                    `tenure task logs` may have the rest";
         Err(self.incomplete("its worker has kept only the end", hint))
     }
 

@@ -53,7 +53,7 @@ impl EarlierFiles {
     pub(super) fn warnings(&self, folder: &Path, first_line: u64) -> Vec<String> {
         let folder = folder.display();
         let replaced = summary(self.replaced.iter())
-            .map(|(files, names)| format!("replaced {files} with another content in `{folder}`: {names}"));
+            .map(|(files, names)| format!("replaced {files} with different content in `{folder}`: {names}"));
         let left = summary(self.left.iter().filter(|name| name.line >= first_line))
             .map(|(files, names)| format!("`{folder}` still has {files} of another job or run: {names}"));
         replaced.into_iter().chain(left).collect()

@@ -40,7 +40,7 @@ pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Ex
     erasure.erase_when_free(&members).await?;
     let others = &past_tasks::of_job(&erasure.cluster, name, &frame.output).await? - &members;
     if !is_present && others.is_empty() {
-        return Err(Diagnostic::new(Code::NotFound, format!("no job {name}, also not in the history"))
+        return Err(Diagnostic::new(Code::NotFound, format!("no job {name} exists, and the history has none either"))
             .hint("check the name; the job may be erased already"));
     }
     erasure.erase_when_free(&others).await?;
@@ -145,7 +145,7 @@ fn print(erased: &ErasedTasks, output: &Output) {
         Format::Table | Format::Wide => output.line(format!("erased tasks: {}", erased.count)),
     }
     if erased.count > 0 {
-        output.note("an erasure does not reach:");
+        output.note("the following copies are not erased:");
         erased.remains.iter().for_each(|place| output.note(format!("  {place}")));
     }
     for UnreachedNode { node, reason, .. } in &erased.unreached {
@@ -153,11 +153,11 @@ fn print(erased: &ErasedTasks, output: &Output) {
     }
 }
 
-const KEPT_TASK: &str = "a task stays until it has ended and stopped, and while another task needs it; \
-                         a task of a job goes with `tenure job erase NAME`";
+const KEPT_TASK: &str = "a task cannot be erased until it has finished and stopped, or while another task needs it; \
+                         to erase a task of a job, use `tenure job erase NAME`";
 
-const KEPT_MEMBER: &str = "repeat this when they have stopped and no other task needs them; \
-                           the tasks of another team need its token";
+const KEPT_MEMBER: &str = "repeat the command when the tasks have stopped and no other task needs them; \
+                           to erase the tasks of another team, use that team's token";
 
 const UNKNOWN: &str = "check the ids; a token with a prefix finds only tasks that have a record or are in the history";
 

@@ -119,7 +119,9 @@ impl Outputs {
         copied: &mut Copied,
         sink: Sink<'_>,
     ) -> Result<(), OutputError> {
-        let differs = || it.incomplete("a part was printed, and this run has printed other bytes", PRINT_AGAIN);
+        let differs = || {
+            it.incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
+        };
         let damaged = || it.incomplete("its file is damaged", "run the task again");
         let (file, mut read) = (it.files.of(stream), Copied::default());
         if file.is_some_and(|file| file.matches(&copied.hash)) {
@@ -185,7 +187,8 @@ impl OutputError {
     /// Classifies the last error of the requests for a piece.
     fn of_request(error: Diagnostic) -> Self {
         if is_unknown_path(&error) {
-            let why = "the asked node is too old to send a large output; name one of release 0.8.0 with --node";
+            let why = "the contacted node is too old to send a large output; \
+                       use --node to choose a node of release 0.8.0 or later";
             return Self::Incomplete(Diagnostic::new(Code::TaskFailed, format!("{why} ({})", error.message)));
         }
         if matches!(error.code, Code::NotFound | Code::Compacted) { Self::Missing(error) } else { Self::Other(error) }

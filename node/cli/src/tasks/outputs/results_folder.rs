@@ -176,7 +176,7 @@ async fn hash_of(path: &Path) -> io::Result<Sha256> {
 
 fn unwritable(path: &Path, error: &io::Error) -> Diagnostic {
     Diagnostic::new(Code::Internal, format!("cannot write results to `{}`: {error}", path.display()))
-        .hint("name a folder that you may write to, and that has enough space")
+        .hint("choose a writable directory with enough free space")
 }
 
 const READ_BYTES: usize = 64 << 10;

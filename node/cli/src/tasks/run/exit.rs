@@ -34,7 +34,7 @@ pub(super) fn hint(exit: Exit, program: &OsStr) -> Option<&'static str> {
     if name.parse::<u32>().is_ok() {
         return Some("to run a command several times, use `seq COUNT | tenure map -- sh -c 'COMMAND'`");
     }
-    name.contains([' ', '|', '=']).then_some("no shell reads the command; use `tenure run -- sh -c 'COMMAND'`")
+    name.contains([' ', '|', '=']).then_some("the command is not run by a shell; use `tenure run -- sh -c 'COMMAND'`")
 }
 
 /// Returns the exit code of a command that has not succeeded. It is never 0.

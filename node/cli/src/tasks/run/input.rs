@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::types::base64;
-use sdk::handler::exec::Order;
+use sdk::handler::exec::ExecPayload;
 use sdk::handler::word::Word;
 use serde_json::json;
 
@@ -13,7 +13,7 @@ use crate::shell::output::Output;
 use crate::shell::value::Source;
 
 /// Adds the variables that the order lacks. Those of Tenure hold the token, and describe this client or its attempt.
-pub(super) fn add_variables(order: &mut Order) {
+pub(super) fn add_variables(order: &mut ExecPayload) {
     for (name, value) in std::env::vars_os() {
         if let Some(name) = name.to_str().filter(|name| !name.starts_with("TENURE_")) {
             order.env.entry(name.to_owned()).or_insert(Word(value));
@@ -22,7 +22,7 @@ pub(super) fn add_variables(order: &mut Order) {
 }
 
 /// Adds all of stdin, unless it is a terminal.
-pub(super) async fn add_stdin(order: &mut Order, output: &Output) -> Result<(), Diagnostic> {
+pub(super) async fn add_stdin(order: &mut ExecPayload, output: &Output) -> Result<(), Diagnostic> {
     if std::io::stdin().is_terminal() {
         return Ok(());
     }
@@ -45,7 +45,7 @@ async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
         }
     };
     let read = read.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?;
-    read.map_err(|error| error.hint("let the command read a file that its node has, or leave stdin out with -n"))
+    read.map_err(|error| error.hint("let the command read a file on its node, or use -n to ignore stdin"))
 }
 
 /// Maximum length of stdin, in bytes. As base64, it leaves 90 KiB of a task's input for the words and the variables.

@@ -19,7 +19,7 @@ use api::parse;
 use api::tasks::task::CANCEL;
 use api::types::{CancelTask, NewTask};
 use protocol::TaskId;
-use sdk::handler::exec::{self, Order};
+use sdk::handler::exec::{self, ExecPayload};
 use sdk::tasks::once_keys::KeyUse;
 
 use self::printer::{Printer, Printing};
@@ -29,7 +29,7 @@ use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::Presence;
-use crate::tasks::options::command_task;
+use crate::tasks::options::{command_task, headings};
 use crate::tasks::submit::{self, Submission};
 use crate::tasks::task_logs::Reader;
 use crate::tasks::task_name::answered_id;
@@ -38,18 +38,22 @@ use crate::tasks::task_name::answered_id;
 #[derive(Debug, clap::Args)]
 #[command(
     mut_arg("retries", |flag| flag.help("Number of retries after failed attempts [default: 0]")),
-    mut_arg("key", |flag| flag.help("Once key: a second run with the same key shows the first one; Ctrl-C does not cancel it"))
+    mut_arg("key", |flag| flag.help(
+        "Idempotency key: a second run with the same key shows the output of the first run instead of starting the \
+         command again. Ctrl-C does not cancel a task that has a key"
+    ))
 )]
 pub struct Args {
-    /// Do not read stdin; otherwise a pipe or a file is read to its end before the command starts
+    /// Do not read stdin. Without this flag, a pipe or file on stdin is read to its end before the command starts
     #[arg(short, long)]
     no_stdin: bool,
-    /// Pass on all your variables except those that begin with TENURE_; the cluster stores them, also secrets
-    #[arg(long)]
+    /// Pass on all your environment variables except those that begin with TENURE_. The cluster stores them, including
+    /// any secrets
+    #[arg(long, help_heading = headings::ENVIRONMENT)]
     export_all: bool,
     #[command(flatten)]
     submission: Submission,
-    /// The program and its arguments; no shell reads them
+    /// The program and its arguments, which are not interpreted by a shell
     #[arg(required = true, trailing_var_arg = true)]
     command: Vec<OsString>,
 }
@@ -60,7 +64,7 @@ impl Args {
         let settings = self.submission.settings(exec::KIND, cluster).await?;
         let KnownFields { places, short_result, split_log } = KnownFields::of(cluster).await?;
         let order = self.submission.command_options.order(self.command.clone(), places)?;
-        let mut order = Order { short_result, split_log, ..order };
+        let mut order = ExecPayload { short_result, split_log, ..order };
         if self.export_all {
             input::add_variables(&mut order);
         }

@@ -170,7 +170,7 @@ impl Printer {
         if progress.has_earlier && !self.may_repeat && !output.has_terminal() {
             let why = format!("stdout also has the output of an attempt of {id} that was interrupted");
             return Err(Diagnostic::new(Code::TaskFailed, why)
-                .hint(format!("`tenure task wait {id}` prints only that of the last one")));
+                .hint(format!("`tenure task wait {id}` prints only the output of the last attempt")));
         }
         Ok(())
     }

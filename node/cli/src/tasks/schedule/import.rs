@@ -25,29 +25,35 @@ use crate::tasks::options::{CommandOptions, command_task};
 #[derive(Debug, clap::Args)]
 #[command(
     mut_arg("retries", |flag| flag.help("Number of retries after failed attempts [default: 0]")),
-    mut_arg("overlap", |flag| flag.help("Effect of a date while the command of an earlier one still runs [default: parallel]")),
-    mut_arg("missed", |flag| flag.help("Effect of dates that were missed because there was no master [default: skip]")),
+    mut_arg("overlap", |flag| flag.help(
+        "Action when a run is due before the previous run has finished: skip the new run, queue it behind the \
+         previous run, or run both in parallel [default: parallel]"
+    )),
+    mut_arg("missed", |flag| flag.help(
+        "Action for runs that were missed while the cluster had no master: run once for all of them, skip them, or \
+         run them all [default: skip]"
+    )),
 )]
 pub struct Args {
-    /// Crontabs, folders of them such as /etc/cron.d, or `-` for stdin
+    /// Crontab files, directories of crontabs such as /etc/cron.d, or `-` for stdin
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Time zone of the dates, unless the file sets `CRON_TZ` [default: that of this machine]
-    #[arg(long, value_name = "ZONE")]
+    /// Time zone of the cron expressions, unless the file sets `CRON_TZ` [default: this machine's time zone]
+    #[arg(long, value_name = "ZONE", visible_alias = "timezone")]
     tz: Option<String>,
-    /// The lines name a user before the command; /etc/crontab and the files of cron.d need no such flag
+    /// Expect a user name before the command in each line. This is automatic for /etc/crontab and the files in cron.d
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     system: Option<bool>,
-    /// Leave out lines that cannot become a schedule
+    /// Skip lines that cannot be converted to a schedule
     #[arg(long)]
     skip_invalid: bool,
-    /// Remove the schedules of lines that this crontab no longer has
+    /// Remove the schedules whose lines have been deleted from this crontab
     #[arg(long)]
     prune: bool,
     /// Name by which a later import recognises this crontab [default: the machine and the path; none for stdin]
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: Option<String>,
-    /// Show what would be added, changed and removed, and change nothing
+    /// Show what would be added, changed and removed, without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -63,7 +69,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
     jobs::number(&mut jobs, &present);
     if is_old {
         output.note(
-            "until all nodes are upgraded, programs in the background end with their job, and --prune finds nothing",
+            "until all nodes are upgraded, background programs are stopped when their job ends, \
+             and --prune finds nothing",
         );
     }
     for (job, schedule) in jobs.iter().zip(&wanted) {
@@ -89,7 +96,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
         jobs.iter().map(|job| &job.former_name).filter(|name| present.contains_key(*name)).collect();
     let mut gone = args.gone(&jobs, &present);
     if !args.prune {
-        gone.drain(..).for_each(|name| output.note(format!("{name} has no line any more; --prune removes it")));
+        gone.drain(..)
+            .for_each(|name| output.note(format!("{name} is not in the crontab any more; --prune removes it")));
     }
     for name in former.into_iter().chain(gone) {
         remove(name, args.dry_run, cluster, output).await?;
@@ -129,7 +137,9 @@ impl Args {
             output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
         }
         if earlier.options.is_none() {
-            output.note(format!("{name}: the node is too old to show if --keep or another option of the task changes"));
+            output.note(format!(
+                "{name}: the node is too old to show whether --keep or another option of the task changes"
+            ));
         }
     }
 

@@ -13,7 +13,7 @@ use api::types::{Schedule, base64};
 use nix::unistd::User;
 use protocol::sorting::CollectTree as _;
 use protocol::text::hex;
-use sdk::handler::exec::Order;
+use sdk::handler::exec::ExecPayload;
 use sdk::handler::word::Word;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -30,7 +30,7 @@ pub(super) struct Planned {
     pub(super) former_name: String,
     pub(super) cron: String,
     pub(super) zone: Option<String>,
-    pub(super) order: Order,
+    pub(super) order: ExecPayload,
     /// The differences from cron.
     pub(super) notes: Vec<String>,
 }
@@ -46,7 +46,8 @@ pub(super) fn mail_note(all: &[Found]) -> Option<String> {
     let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect_tree();
     let to = recipients.into_iter().reduce(|all, to| format!("{all}, {to}"))?;
     Some(format!(
-        "no mail goes to {to} without --on-failure; `tenure task logs` has the output, for as long as --keep says"
+        "no mail is sent to {to} without --on-failure; \
+         `tenure task logs` shows the output for the retention period of --keep"
     ))
 }
 
@@ -79,7 +80,7 @@ impl Planned {
         env.insert("SHELL".to_owned(), Word(shell.clone()));
         env.remove("HOME");
         let text = job.input.as_deref().and_then(|input| str::from_utf8(input).ok());
-        let order = Order {
+        let order = ExecPayload {
             command: [shell, "-c".into(), OsString::from_vec(job.command.clone())].map(Word).into(),
             stdin: text.map(str::to_owned),
             stdin_base64: job.input.as_deref().filter(|_| text.is_none()).map(base64),
@@ -87,7 +88,7 @@ impl Planned {
             home,
             keep_background: true,
             crontab: Some(found.name.clone()),
-            ..Order::default()
+            ..ExecPayload::default()
         };
         let (name, former_name, notes) = (name_of(job, &order, scope), former_name_of(job, &order), notes(job, user));
         Self { place: found.place(job.line), name, former_name, cron: job.cron.clone(), zone: job.zone(), order, notes }
@@ -103,7 +104,7 @@ fn home_of(user: Option<&String>) -> Option<OsString> {
 }
 
 fn notes(job: &Job, user: Option<&String>) -> Vec<String> {
-    let user = user.map(|user| format!("the job runs as the user of the node, also if that is not `{user}`"));
+    let user = user.map(|user| format!("the job runs as the user of the node, even if that is not `{user}`"));
     let delay = job.variable("RANDOM_DELAY").map(|_| "RANDOM_DELAY has no effect".to_owned());
     let input = job.input.as_ref().map(|_| {
         r"as in cron, the command ends at `%`, and the rest is its input; write `\%` for a percent sign".to_owned()
@@ -112,7 +113,7 @@ fn notes(job: &Job, user: Option<&String>) -> Vec<String> {
 }
 
 /// Returns the name of the job's program with a hash of the job.
-fn name_of(job: &Job, order: &Order, scope: &Value) -> String {
+fn name_of(job: &Job, order: &ExecPayload, scope: &Value) -> String {
     // A change of these variables replaces the schedule. Any other makes a different job.
     let is_ambient = |name: &str| ["PATH", "SHELL", "MAILTO", "MAILFROM"].contains(&name);
     let variables: Vec<_> = order.env.iter().filter(|(name, _)| !is_ambient(name)).collect();
@@ -121,7 +122,7 @@ fn name_of(job: &Job, order: &Order, scope: &Value) -> String {
 }
 
 /// Returns the name that earlier releases made from the same line. They read a user as a part of the command.
-fn former_name_of(job: &Job, order: &Order) -> String {
+fn former_name_of(job: &Job, order: &ExecPayload) -> String {
     let command = String::from_utf8_lossy(&job.command);
     let home = job.variables.get("HOME").map(|home| home.to_string_lossy());
     let facts = json!([job.cron, job.zone(), command.trim_end(), order.stdin, home]);

@@ -23,20 +23,23 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::{CommandOptions, TaskOptions, command_task};
+use crate::tasks::options::{CommandOptions, TaskOptions, command_task, headings};
 use crate::tasks::task_logs::{self, Reading, Source};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Add a schedule, or replace the one with this name
+    /// Add a schedule, or replace the schedule with this name
     ///
-    /// Each date runs the command once, on one node, also if the master fails at that moment.
+    /// At each scheduled time, the cluster submits one task, even if the master fails at that moment. Like any task, it
+    /// runs at least once: a command that fails is retried three times by default, and a command whose node dies runs
+    /// again on another node. Use --retries to change the number of retries, or --at-most-once if the command must
+    /// never run twice.
     Add(Box<Add>),
     /// Change some settings of a schedule, and keep the others
     ///
-    /// A flag that is left out keeps its value. Flags that can be repeated add to what the schedule has.
-    /// --on-failure replaces the hook with all its options. Runs that are submitted already stay as they are.
+    /// A setting whose flag you omit keeps its value. Repeatable flags add to the existing values. --on-failure
+    /// replaces the hook together with all its options. Runs that have already been submitted do not change.
     Set(Box<set::Args>),
     /// List the schedules
     Ls,
@@ -47,39 +50,39 @@ pub enum Verb {
     },
     /// Print the output of the last run of a schedule
     Logs(Logs),
-    /// Show the next dates of a schedule
+    /// Show the next scheduled times of a schedule
     Next {
         /// Name of the schedule
         name: String,
-        /// Number of dates
+        /// Number of scheduled times to show
         #[arg(long, short = 'n', default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
         count: u32,
     },
-    /// Run the command of a schedule at once, and print the task
+    /// Start a run of a schedule immediately, and print its task
     Run {
         /// Name of the schedule
         name: String,
     },
-    /// Stop a schedule until it is resumed
+    /// Stop submitting runs of a schedule until it is resumed
     Pause {
         /// Name of the schedule
         name: String,
     },
-    /// Let a paused schedule continue with its next date
+    /// Resume a paused schedule at its next scheduled time
     Resume {
         /// Name of the schedule
         name: String,
     },
-    /// Remove a schedule; its tasks go on, and those that still wait are named
+    /// Remove a schedule; tasks that it has already submitted still run, and the waiting tasks are listed
     Rm {
         /// Name of the schedule
         name: String,
     },
-    /// Add a schedule for each job of a crontab
+    /// Add a schedule for each job in a crontab
     ///
-    /// As under cron, a job runs once at each date, in the home folder, whatever its exit code. A schedule has the name of
-    /// its program and a hash of its job, so the same file can be imported again, with the same flags.
-    /// If a line is invalid, nothing is added.
+    /// As with cron, a job runs in the home directory, and is not retried if it fails. Each schedule is named after its
+    /// program and a hash of the job, so you can import the same file again, with the same flags, without creating
+    /// duplicates. If any line is invalid, nothing is added.
     Import(Box<import::Args>),
 }
 
@@ -88,22 +91,26 @@ pub enum Verb {
 pub struct Add {
     /// Name of the schedule
     name: String,
-    /// Dates as a cron expression: minute, hour, day, month and day of the week, or `@daily`
+    /// Cron expression with five fields (minute, hour, day of the month, month, day of the week), or a shortcut such as
+    /// `@daily`
     #[arg(long, value_parser = parse::cron, value_name = "EXPRESSION", required_unless_present = "every")]
+    #[arg(help_heading = headings::TIMES)]
     cron: Option<String>,
-    /// Time zone of the expression [default: that of this machine]
+    /// Time zone of the cron expression [default: this machine's time zone]
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    #[arg(visible_alias = "timezone", help_heading = headings::TIMES)]
     tz: Option<String>,
-    /// Time between two dates
+    /// Run at this fixed interval instead of following a cron expression
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
+    #[arg(alias = "interval", help_heading = headings::TIMES)]
     every: Option<Duration>,
     #[command(flatten)]
     choices: Choices,
-    /// Submit a task of this kind instead of running a command
-    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"])]
+    /// Submit a task of this type instead of running a command
+    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"], visible_alias = "type")]
     kind: Option<String>,
-    /// Input of the task of this kind
-    #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command")]
+    /// Input of the task, with --kind
+    #[arg(long, value_name = "TEXT", requires = "kind", conflicts_with = "command", alias = "input")]
     payload: Option<String>,
     #[command(flatten)]
     command_options: CommandOptions,
@@ -124,19 +131,21 @@ pub struct Logs {
 /// Flags for all new schedules.
 #[derive(Debug, clap::Args)]
 #[command(
-    // No date fits all runs, as the node says when it refuses one.
+    // A single start time cannot apply to all runs. The node rejects it and explains why.
     mut_arg("at", |flag| flag.hide(true)),
     mut_arg("deadline", |flag| flag
         .value_parser(|text: &str| parse::duration(text).map(When::In))
         .value_name("TIME")
-        .help("Let a run fail if it has not ended this long after its submission")),
+        .help("Fail a run if it has not finished this long after its submission")),
 )]
 pub struct Choices {
-    /// Effect of a date while the command of an earlier one still runs [default: skip]
-    #[arg(long, value_parser = ["skip", "queue", "parallel"], value_name = "CHOICE")]
+    /// Action when a run is due before the previous run has finished: skip the new run, queue it behind the previous
+    /// run, or run both in parallel [default: skip]
+    #[arg(long, value_parser = ["skip", "queue", "parallel"], value_name = "CHOICE", help_heading = headings::TIMES)]
     overlap: Option<String>,
-    /// Effect of dates that were missed because there was no master: one run for all of them, none, or all [default: once]
-    #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE")]
+    /// Action for runs that were missed while the cluster had no master: run once for all of them, skip them, or run
+    /// them all [default: once]
+    #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE", help_heading = headings::TIMES)]
     missed: Option<String>,
     #[command(flatten)]
     options: TaskOptions,
@@ -172,7 +181,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             } else {
                 schedule.next.iter().for_each(|date| output.line(date));
                 if schedule.is_paused {
-                    output.note(format!("{name} is paused; `tenure schedule resume` lets it continue"));
+                    output.note(format!("{name} is paused; `tenure schedule resume` resumes it"));
                 }
             }
         }

@@ -18,7 +18,7 @@ use serde_json::value::to_raw_value;
 use super::view::show;
 use super::{Choices, changes, own_zone};
 use crate::shell::frame::Frame;
-use crate::tasks::options::{CommandOptions, command_task};
+use crate::tasks::options::{CommandOptions, command_task, headings};
 
 /// Flags of `schedule set`.
 #[derive(Debug, clap::Args)]
@@ -26,30 +26,32 @@ use crate::tasks::options::{CommandOptions, command_task};
 pub struct Args {
     /// Name of the schedule
     name: String,
-    /// New dates as a cron expression; the time zone stays
-    #[arg(long, value_parser = parse::cron, value_name = "EXPRESSION")]
+    /// New cron expression; the time zone is kept
+    #[arg(long, value_parser = parse::cron, value_name = "EXPRESSION", help_heading = headings::TIMES)]
     cron: Option<String>,
-    /// New time zone of the expression
+    /// New time zone of the cron expression
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    #[arg(visible_alias = "timezone", help_heading = headings::TIMES)]
     tz: Option<String>,
-    /// New time between two dates
+    /// New fixed interval between runs
     #[arg(long, value_parser = parse::duration, value_name = "TIME", conflicts_with = "cron")]
+    #[arg(alias = "interval", help_heading = headings::TIMES)]
     every: Option<Duration>,
-    /// Remove the settings of these flags, such as `on-failure` or `retries`
+    /// Remove these settings, which are named after their flags, such as `on-failure` or `retries`
     #[arg(long, value_parser = PossibleValuesParser::new(FLAGS.iter().map(|(flag, _)| *flag)))]
     #[arg(value_delimiter = ',', value_name = "SETTING[,SETTING]", hide_possible_values = true)]
     clear: Vec<String>,
     #[command(flatten)]
     choices: Choices,
-    /// New kind of the task
-    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"])]
+    /// New task type
+    #[arg(long, value_name = "KIND", conflicts_with_all = ["command", "folder", "env"], visible_alias = "type")]
     kind: Option<String>,
     /// New input of the task
-    #[arg(long, value_name = "TEXT", conflicts_with = "command")]
+    #[arg(long, value_name = "TEXT", conflicts_with = "command", alias = "input")]
     payload: Option<String>,
     #[command(flatten)]
     command_options: CommandOptions,
-    /// New command; the folder and the variables stay
+    /// New command; the directory and the environment variables are kept
     #[arg(last = true, value_name = "CMD")]
     command: Vec<OsString>,
 }
@@ -60,7 +62,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
     let request =
         ConfigureSchedule { set: args.settings(&old)?, clear: cleared.map(|(_, setting)| setting.clone()).collect() };
     if json!(request) == json!(ConfigureSchedule::default()) {
-        return Err(Diagnostic::new(Code::Usage, "no setting is named")
+        return Err(Diagnostic::new(Code::Usage, "no setting was given")
             .hint("give a flag such as --cron, --retries or --clear"));
     }
     let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await.map_err(explained)?;
@@ -109,7 +111,8 @@ impl Choices {
         let NewSchedule { overlap, missed, task, on_failure, .. } =
             self.schedule(self.options.task()?, &CommandOptions::default())?;
         if task.start_at.is_some() {
-            return Err(Diagnostic::new(Code::Usage, "--at fits only one run").hint("change the dates with --cron"));
+            return Err(Diagnostic::new(Code::Usage, "--at cannot be used with a recurring schedule")
+                .hint("change the scheduled times with --cron"));
         }
         let options = ChangedOptions {
             retries: task.retries,
@@ -159,7 +162,7 @@ fn explained(error: Diagnostic) -> Diagnostic {
     if !compat::is_unknown_path(&error) {
         return error;
     }
-    Diagnostic::new(Code::Invalid, "the node runs an earlier release, which cannot change single settings")
+    Diagnostic::new(Code::Invalid, "the node runs an earlier release, which cannot change individual settings")
         .hint("upgrade all nodes, or give all settings to `tenure schedule add`")
 }
 

@@ -59,8 +59,7 @@ pub(super) fn note_removal(removed: &Schedule, output: &Output) {
     }
     // A node of an earlier release does not search.
     if removed.more_may_wait.unwrap_or(true) && removed.last_task.is_some() {
-        output
-            .note("unlisted tasks of it may still wait: see `tenure task ls --state waiting` and `tenure task cancel`");
+        output.note("more of its tasks may be waiting: see `tenure task ls --state waiting` and `tenure task cancel`");
     }
 }
 
@@ -77,7 +76,7 @@ fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> 
         ("on failure", schedule.on_failure.as_ref().map(ToString::to_string)),
         ("crontab", schedule.crontab.clone().filter(|name| !name.is_empty())),
         ("next", next(schedule)),
-        ("last date", schedule.last.clone()),
+        ("last due", schedule.last.clone()),
         ("last task", last_task(schedule, output)),
         ("succeeded", schedule.last_success.clone()),
         ("failed", last_failure(schedule)),
@@ -130,7 +129,10 @@ fn last_failure(schedule: &Schedule) -> Option<String> {
 fn last_hook(schedule: &Schedule) -> Option<String> {
     let mut parts = vec![schedule.last_hook.clone()?];
     parts.extend(schedule.has_hook_failed.then(|| "the hook fails".to_owned()));
-    parts.extend((schedule.skipped_hooks > 0).then(|| format!("{} skipped for lack of room", schedule.skipped_hooks)));
+    parts.extend(
+        (schedule.skipped_hooks > 0)
+            .then(|| format!("{} skipped because the cluster was full", schedule.skipped_hooks)),
+    );
     Some(parts.join(", "))
 }
 

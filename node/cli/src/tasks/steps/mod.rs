@@ -14,7 +14,7 @@ fn parse_name(text: &str) -> Result<String, String> {
     if (1..=MAX_STEP_NAME).contains(&text.len()) && !text.contains(char::is_control) {
         Ok(text.to_owned())
     } else {
-        Err(format!("the name of a step has 1 to {MAX_STEP_NAME} bytes, and no control characters"))
+        Err(format!("the name of a step must have 1 to {MAX_STEP_NAME} bytes, and no control characters"))
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
     if let Some(kept) = steps.iter().rfind(|step| step.attempt == 0 && is_failure(step)) {
         let name = kept.name.escape_debug();
         output.note(format!(
-            "{replay} keeps the failure of `{name}`, because later steps have followed; if that ends it again, use \
+            "{replay} keeps the failure of `{name}`, because later steps have followed; if the task fails again, use \
              `tenure task replay {replay} --from-step STEP`"
         ));
     }

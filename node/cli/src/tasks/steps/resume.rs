@@ -17,25 +17,26 @@ use crate::tasks::task_name::misses::Misses;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("change").requires("step").conflicts_with_all(["input", "restart", "result"]))]
 pub struct Args {
-    /// The ids of the tasks, or their once keys
+    /// IDs or idempotency keys of the tasks
     #[arg(required = true, value_name = "TASK")]
     tasks: Vec<TaskName>,
-    /// The step for --value or --rerun
+    /// The step to which --value or --rerun applies
     #[arg(long, value_name = "NAME", value_parser = super::parse_name, requires = "change")]
     step: Option<String>,
-    /// Store this value for the step, whose code then does not run
+    /// Store this value as the outcome of the step, so that its code does not run
     #[arg(long, group = "change")]
     value: Option<OsString>,
-    /// Forget the outcome of the step, so that it runs again
+    /// Discard the stored outcome of the step, so that it runs again
     #[arg(long, group = "change")]
     rerun: bool,
     /// Replace the input of the task
     #[arg(long, value_name = "VALUE")]
     input: Option<OsString>,
-    /// For a task at the limit of steps: run every step again with new keys, and undo nothing
+    /// For a task that has reached the maximum number of steps: run every step again with new keys, without undoing any
+    /// step
     #[arg(long)]
     restart: bool,
-    /// End the task with this result; no step is undone
+    /// Finish the task with this result, without undoing any step
     #[arg(long, value_name = "VALUE", conflicts_with_all = ["input", "restart"])]
     result: Option<OsString>,
 }
@@ -58,7 +59,7 @@ impl Args {
 /// Resumes the tasks one by one. A task that is not paused is an error, but holds up none of the others.
 pub(crate) async fn run(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
     let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
-    let fact = if args.result.is_some() { "is done" } else { "goes on" };
+    let fact = if args.result.is_some() { "is done" } else { "is resumed" };
     for task in &args.tasks {
         let resumed = async { cluster.call(signals::RESUME.document(), &task.id(&cluster).await?, &request).await };
         match resumed.await {

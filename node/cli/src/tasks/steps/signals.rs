@@ -18,14 +18,14 @@ use crate::shell::output::{Format, Output};
 use crate::shell::value::{Short, Source, shown};
 use crate::tasks::task_name::TaskName;
 
-/// A task, by its id or its once key.
+/// A task, identified by its ID or its idempotency key.
 #[derive(Debug, clap::Args)]
 pub struct NamedTask {
-    /// The id of the task, or its once key
+    /// ID or idempotency key of the task
     #[arg(value_parser = parse::name)]
     task: String,
-    /// Take TASK for a once key, even if it looks like an id
-    #[arg(long)]
+    /// Treat TASK as an idempotency key, even if it looks like an ID
+    #[arg(long, visible_alias = "idempotency-key")]
     key: bool,
 }
 
@@ -37,13 +37,14 @@ pub struct SignalArgs {
     /// Name of the signal
     #[arg(value_parser = super::parse_name)]
     name: String,
-    /// JSON, or a text, which is sent as a JSON string. `-` reads stdin and `@FILE` a file, except after `--` [default:
-    /// null]
+    /// Value of the signal: JSON, or plain text, which is sent as a JSON string. `-` reads stdin and `@FILE` reads a
+    /// file, except after `--` [default: null]
     value: Option<OsString>,
-    /// Add the signal to a queue. The task takes those of one name in their order, each once
+    /// Append the signal to a queue in the task, which receives the signals of each name in order, and each of them
+    /// once
     #[arg(long)]
     queue: bool,
-    /// An id of the queued signal, so that a repeated command adds no second one [default: a random one]
+    /// ID of the queued signal, so that repeating the command does not add it twice [default: a random ID]
     #[arg(long, requires = "queue")]
     id: Option<String>,
 }

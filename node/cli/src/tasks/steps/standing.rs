@@ -29,7 +29,10 @@ pub(crate) fn description(task: &Task) -> Option<String> {
         Some(_) => String::new(),
         None if task.is_closing => ": its children stop, and then the undo tasks of its steps run".to_owned(),
         None if task.pause.as_ref()?.needs_resume => format!("; it waits for `tenure task resume {}`", task.id),
-        None => format!("; it tries again within a minute or at `tenure task resume {}`, and uses no retry", task.id),
+        None => format!(
+            "; it tries again within a minute, or when you run `tenure task resume {}`; this does not count as a retry",
+            task.id
+        ),
     };
     Some(summary(task)? + &more)
 }

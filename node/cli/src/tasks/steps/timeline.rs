@@ -15,14 +15,30 @@ use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::shell::value::cell;
+use crate::tasks::past_tasks;
 
 pub(crate) async fn list(task: &NamedTask, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let steps = read(&cluster, &task.id(&cluster).await?).await?;
+    let id = task.id(&cluster).await?;
+    let steps = match read(&cluster, &id).await {
+        Err(missing) if missing.code == Code::NotFound => return Err(explain_missing(&cluster, &id, missing).await),
+        steps => steps?,
+    };
     let mut list = output.list("steps", COLUMNS);
     list.page(&steps, |step| &step.name, |step| row(step, output));
     list.end(json!({}));
     Ok(())
+}
+
+/// Returns the error for a task without a record. If the history has the task, `task get` still shows it, so "no task"
+/// would be misleading.
+async fn explain_missing(cluster: &Cluster, id: &str, missing: Diagnostic) -> Diagnostic {
+    if !past_tasks::is_in_history(cluster, id).await {
+        return missing;
+    }
+    Diagnostic::new(Code::NotFound, format!("the steps of {id} have expired together with its record")).hint(format!(
+        "`tenure task get {id}` shows the outcome from the history; to retain steps longer, use `tenure submit --keep`"
+    ))
 }
 
 /// Reads the steps for the description of a task. A task without steps needs no request.

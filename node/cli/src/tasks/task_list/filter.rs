@@ -9,6 +9,7 @@ use protocol::TaskId;
 
 use super::origin::Origin;
 use super::since::Since;
+use crate::tasks::options::headings;
 use crate::tasks::states;
 use crate::tasks::task_name::TaskName;
 
@@ -17,28 +18,30 @@ use crate::tasks::task_name::TaskName;
 pub struct Filter {
     /// Only tasks in one of these states: waiting, running, done, failed, cancelled, lost
     #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
+    #[arg(help_heading = headings::FILTERS)]
     pub(crate) state: Vec<TaskState>,
-    /// Only tasks of this kind
-    #[arg(long)]
+    /// Only tasks of this type
+    #[arg(long, visible_alias = "type", help_heading = headings::FILTERS)]
     pub(crate) kind: Option<String>,
-    /// Only tasks with this text in the beginning of their command or input, up to about 250 bytes
-    #[arg(long, value_name = "TEXT")]
+    /// Only tasks with this string in about the first 250 bytes of their command or input
+    #[arg(long, value_name = "TEXT", help_heading = headings::FILTERS)]
     pub(crate) command: Option<String>,
-    /// Only the newest task that was submitted with this once key, or its last replay
+    /// Only the newest task that was submitted with this idempotency key, or its last replay
     #[arg(long, value_parser = parse::name, conflicts_with_all = ["before", "after"])]
+    #[arg(visible_alias = "idempotency-key", help_heading = headings::FILTERS)]
     pub(crate) key: Option<String>,
-    /// Only tasks submitted since this time: 12h, 22:00 or "2026-12-24 02:00"; in a duration, the time without a master
-    /// does not count
-    #[arg(long, value_name = "WHEN")]
+    /// Only tasks submitted since this time: 12h, 22:00 or "2026-12-24 02:00". A duration does not count the time
+    /// during which the cluster had no master
+    #[arg(long, value_name = "WHEN", help_heading = headings::FILTERS)]
     pub(crate) since: Option<Since>,
-    /// Only tasks submitted before this one
-    #[arg(long, value_name = "TASK")]
+    /// Only tasks submitted before this task
+    #[arg(long, value_name = "TASK", help_heading = headings::PAGING)]
     pub(crate) before: Option<TaskName>,
-    /// Only tasks submitted after this one, oldest first; t0 lists all
-    #[arg(long, value_name = "TASK", conflicts_with = "before")]
+    /// Only tasks submitted after this task, oldest first; t0 starts at the oldest task
+    #[arg(long, value_name = "TASK", conflicts_with = "before", help_heading = headings::PAGING)]
     pub(crate) after: Option<TaskName>,
-    /// Maximum number of rows
-    #[arg(long, default_value_t = LIMIT)]
+    /// Maximum number of tasks to list
+    #[arg(long, default_value_t = LIMIT, help_heading = headings::PAGING)]
     pub(crate) limit: u32,
 }
 

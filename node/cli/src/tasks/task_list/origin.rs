@@ -5,19 +5,20 @@ use api::diagnostic::Diagnostic;
 use api::tasks::{jobs, schedules};
 use api::types::TasksQuery;
 
+use crate::tasks::options::headings;
 use crate::tasks::task_name::TaskName;
 
 /// Conditions for the origin of tasks.
 #[derive(Debug, Default, clap::Args)]
 pub struct Origin {
     /// Only tasks of this job
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = headings::FILTERS)]
     pub(crate) job: Option<String>,
     /// Only runs of this schedule
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = headings::FILTERS)]
     pub(crate) schedule: Option<String>,
-    /// Only the children of this task's steps
-    #[arg(long, value_name = "TASK")]
+    /// Only the children that the steps of this task have submitted
+    #[arg(long, value_name = "TASK", help_heading = headings::FILTERS)]
     pub(crate) parent: Option<TaskName>,
 }
 

@@ -26,16 +26,16 @@ use crate::tasks::task_name::TaskName;
 /// Flags of `task logs`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The id of the task, or its once key
+    /// ID or idempotency key of the task
     #[arg(required_unless_present_any = ["job", "schedule"], conflicts_with_all = ["job", "number", "schedule"])]
     task: Option<TaskName>,
-    /// Take a task of this job: the first failed one, or else the first unfinished one, or else the last one
+    /// Select a task of this job: the first failed task, or else the first unfinished task, or else the last task
     #[arg(long, value_parser = parse::name, value_name = "NAME")]
     job: Option<String>,
-    /// Number of the task in that job, counted from 1
+    /// With --job, select the task with this number, counted from 1
     #[arg(long, requires = "job", value_parser = clap::value_parser!(u64).range(1..), value_name = "N")]
     number: Option<u64>,
-    /// Take the last run of this schedule
+    /// Select the last run of this schedule
     #[arg(long, value_parser = parse::name, value_name = "NAME", conflicts_with_all = ["job", "number"])]
     schedule: Option<String>,
     #[command(flatten)]
@@ -45,13 +45,14 @@ pub struct Args {
 /// The part of a task's output to print.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Reading {
-    /// Print further output as it comes, until the task has ended; if it runs again, the next run follows
+    /// Keep printing new output until the task has finished, including the output of later attempts
     #[arg(short, long)]
     follow: bool,
-    /// Number of the run, counted from 1 [default: the last one; with --follow and no run yet, the first one]
+    /// Number of the attempt, counted from 1 [default: the last attempt; with --follow, the first attempt if none has
+    /// started]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..), value_name = "NUMBER")]
     attempt: Option<u32>,
-    /// Begin so many lines before the present end
+    /// Start this many lines before the current end of the log
     #[arg(short = 'n', long, value_name = "LINES")]
     tail: Option<usize>,
 }
@@ -111,7 +112,9 @@ async fn print_attempts(source: Source, reading: Reading, frame: &Frame) -> Resu
 async fn print_log(mut log: Log<'_>, output: &Output) -> Result<(), Diagnostic> {
     while let Some(Part { attempt, offset, gap, bytes }) = log.next().await? {
         if gap > 0 {
-            output.note(format!("{gap} bytes of older output are not stored any more, or at a former node"));
+            output.note(format!(
+                "{gap} bytes of older output have been discarded, or were stored on a node that has left"
+            ));
         }
         if output.is_json() && !bytes.is_empty() {
             let (text, encoding) = encoded(&bytes);

@@ -75,7 +75,7 @@ impl FromStr for TaskName {
     fn from_str(text: &str) -> Result<Self, String> {
         match parse::task(text) {
             Ok(id) => Ok(Self::Id(id)),
-            Err(why) if resembles_id(text) => Err(format!("{why}, or `{KEY}{text}` for a once key")),
+            Err(why) if resembles_id(text) => Err(format!("{why}, or `{KEY}{text}` for an idempotency key")),
             Err(_) => parse::name(text.strip_prefix(KEY).unwrap_or(text)).map(Self::Key),
         }
     }
@@ -105,7 +105,7 @@ async fn unknown(key: &str, cluster: &Cluster) -> Diagnostic {
     } else {
         "name a task by its id, such as t42, or by the key with which it was submitted".to_owned()
     };
-    Diagnostic::new(Code::NotFound, format!("no task has the once key `{key}`")).hint(hint)
+    Diagnostic::new(Code::NotFound, format!("no task has the idempotency key `{key}`")).hint(hint)
 }
 
 /// The prefix that makes any text a key.

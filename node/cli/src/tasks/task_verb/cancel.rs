@@ -19,26 +19,27 @@ use crate::tasks::task_name::misses::Misses;
 /// Flags of `task cancel`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The ids or once keys, in the order in which the tasks are cancelled; hooks and undo tasks must be named here
+    /// IDs or idempotency keys of the tasks, in the order in which to cancel them. Hooks and undo tasks are cancelled
+    /// only if you name them here
     #[arg(
         value_name = "TASK",
         required_unless_present_any = ["kind", "job", "schedule", "all"],
         conflicts_with_all = ["kind", "job", "schedule", "all"]
     )]
     tasks: Vec<TaskName>,
-    /// The waiting and running tasks of this kind
-    #[arg(long, value_parser = parse::name)]
+    /// Cancel the waiting and running tasks of this type
+    #[arg(long, value_parser = parse::name, visible_alias = "type")]
     kind: Option<String>,
-    /// Those of this job; `tenure job cancel` is faster for a whole job
+    /// Cancel the waiting and running tasks of this job; `tenure job cancel` is faster for a whole job
     #[arg(long, value_parser = parse::name, value_name = "NAME")]
     job: Option<String>,
-    /// Those of this schedule; `tenure schedule pause` prevents further runs
+    /// Cancel the waiting and running tasks of this schedule; `tenure schedule pause` prevents further runs
     #[arg(long, value_parser = parse::name, value_name = "NAME")]
     schedule: Option<String>,
-    /// All waiting and running tasks, also those of other users
+    /// Cancel all waiting and running tasks, including other users' tasks
     #[arg(long, conflicts_with_all = ["kind", "job", "schedule"])]
     all: bool,
-    /// Reason, which is shown with the task
+    /// Reason to show with the cancelled tasks
     #[arg(long, default_value = "cancelled by an operator")]
     reason: String,
 }
@@ -53,7 +54,7 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
     let (targets, spared) = find(conditions.clone(), cluster).await?;
     if targets.is_empty() && spared == 0 && !all {
         origin::check(&conditions, cluster).await?;
-        output.note("no such task waits or runs; `tenure ps` lists those that do");
+        output.note("no waiting or running task matches; `tenure ps` lists all of them");
     }
     let count = cancel_found(&targets, request, cluster, output).await?;
     match output.format() {
@@ -62,7 +63,7 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
         Format::Table | Format::Wide => output.line(format!("cancelled tasks: {count}")),
     }
     if spared > 0 {
-        output.note(format!("hooks and undo tasks that go on: {spared}; to cancel one, name its id"));
+        output.note(format!("hooks and undo tasks that were not cancelled: {spared}; to cancel one, name its id"));
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ pub(super) async fn run(
             let failure = FailAttempt {
                 attempt: task.attempt.clone(),
                 fence: task.fence,
-                message: format!("the worker cannot create files in its temporary folder: {error}"),
+                message: format!("the worker cannot create files in its temporary directory: {error}"),
                 ..FailAttempt::default()
             };
             return link.report(Err(failure), Duration::ZERO).await;

@@ -33,23 +33,25 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::retry::PAUSE;
 use crate::shell::signals::Interrupts;
+use crate::tasks::options::headings;
 
 /// `tenure worker exec KIND -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct ExecArgs {
-    /// The kind of task
+    /// Task type to run
     kind: String,
-    /// Number of tasks that run at the same time
-    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    /// Maximum number of tasks that run concurrently
+    #[arg(long, default_value_t = 1, value_name = "COUNT", visible_alias = "concurrency")]
     slots: u32,
-    /// Time for which this process may be silent before its tasks run elsewhere
+    /// Time to live of the worker's session: if the cluster does not hear from this process for this long, its tasks
+    /// run elsewhere
     #[arg(long, default_value = "10s", value_parser = parse::duration, value_name = "TIME")]
     ttl: Duration,
-    /// Name in `worker ls` and in histories [default: HOST:PID]
+    /// Name of the worker in `worker ls` and in task histories [default: HOST:PID]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// A label that tasks can need, beside those of the node; may be repeated
-    #[arg(long = "label", value_parser = parse::label, value_name = "KEY=VALUE")]
+    /// Label that tasks can require with --needs, in addition to the labels of the node; may be repeated
+    #[arg(long = "label", value_parser = parse::label, value_name = "KEY=VALUE", help_heading = headings::OFFER)]
     labels: Vec<(String, String)>,
     #[command(flatten)]
     offer: OfferArgs,
@@ -145,7 +147,7 @@ impl Worker {
                     }
                     is_ending = true;
                     interrupts.skip_repeats().await;
-                    link.output.note("ends when its running tasks have ended; a second signal stops them");
+                    link.output.note("exiting when the running tasks have finished; a second signal stops them");
                     link.drain().await;
                 }
                 () = &mut lease => {
@@ -153,7 +155,7 @@ impl Worker {
                     let tasks = if self.attempts.is_empty() { "no task was running" } else { "its tasks run again" };
                     link.output.note(format!("the node at {} is lost; {tasks}", link.node()));
                     if running.has_resources() {
-                        link.output.note("registers again when all processes of these tasks have ended");
+                        link.output.note("the worker registers again when all processes of these tasks have exited");
                     }
                     running.stop_all();
                 }
@@ -217,7 +219,10 @@ impl Worker {
         while !self.attempts.is_empty() {
             if tokio::time::timeout(STOP_MAX, self.attempts.join_next()).await.is_err() && self.running.has_resources()
             {
-                return self.link.output.note("a program has not ended at SIGKILL; the output of its task names it");
+                return self
+                    .link
+                    .output
+                    .note("a program is still running after SIGKILL; see the output of its task for its name");
             }
         }
     }

@@ -271,7 +271,7 @@ impl Link {
                 Ok(reply) => {
                     let knows_parents = reply.answer().is_ok_and(|registered| registered.knows_parents);
                     self.knows_parents.store(knows_parents, Ordering::Relaxed);
-                    self.output.note(format!("goes on at the node at {node}"));
+                    self.output.note(format!("continuing with the node at {node}"));
                     self.place.send_replace(Place { node: node.clone(), moves, is_settled: true });
                     if self.is_draining.load(Ordering::Relaxed) {
                         self.drain().await;

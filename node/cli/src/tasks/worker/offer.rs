@@ -6,22 +6,24 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use sdk::handler::gpus;
 
+use crate::tasks::options::headings;
+
 #[derive(Debug, clap::Args)]
 pub(super) struct OfferArgs {
-    /// Number of processors for tasks that ask for some
-    #[arg(long, value_name = "COUNT")]
+    /// Number of CPUs to offer to tasks that request CPUs
+    #[arg(long, value_name = "COUNT", help_heading = headings::OFFER)]
     cpus: Option<u64>,
-    /// Memory for tasks that ask for some, such as 16GiB
-    #[arg(long, value_parser = parse::memory, value_name = "SIZE")]
+    /// Memory to offer to tasks that request memory, such as 16GiB
+    #[arg(long, value_parser = parse::memory, value_name = "SIZE", alias = "mem", help_heading = headings::OFFER)]
     memory: Option<u64>,
-    /// Number of GPUs for tasks that ask for some: the first ones in CUDA_VISIBLE_DEVICES, or else those from 0 on
-    #[arg(long, value_name = "COUNT")]
+    /// Number of GPUs to offer. The worker uses the first GPUs in CUDA_VISIBLE_DEVICES, or else GPUs 0, 1 and so on
+    #[arg(long, value_name = "COUNT", help_heading = headings::OFFER)]
     gpus: Option<u64>,
-    /// Ids of the GPUs for these tasks
-    #[arg(long, value_delimiter = ',', value_name = "ID,ID,…")]
+    /// IDs of the GPUs to offer
+    #[arg(long, value_delimiter = ',', value_name = "ID,ID,…", help_heading = headings::OFFER)]
     gpu_ids: Vec<String>,
-    /// Amount of a resource with a name of your own, such as `licence=2`; may be repeated
-    #[arg(long, value_parser = parse::resource, value_name = "NAME=N")]
+    /// Amount of a custom resource to offer, such as `licence=2`; may be repeated
+    #[arg(long, value_parser = parse::resource, value_name = "NAME=N", help_heading = headings::OFFER)]
     resource: Vec<(String, u64)>,
 }
 

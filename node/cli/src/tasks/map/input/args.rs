@@ -8,49 +8,54 @@ use encoding_rs::Encoding;
 use super::encodings;
 use super::table::{Dialect, Quoting, is_separator};
 use crate::tasks::map::template::Syntax;
-use crate::tasks::options::CommandOptions;
+use crate::tasks::options::{CommandOptions, headings};
 
 /// Flags for the input of `map`, and its command.
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("table").multiple(true)))]
 pub(crate) struct InputArgs {
     /// Read the lines from this file instead of stdin
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", alias = "arg-file", help_heading = headings::INPUT)]
     pub(super) input: Option<PathBuf>,
     /// Read lines that end with NUL instead of a newline, as `find -print0` writes them
     #[arg(short = '0', long, conflicts_with_all = ["csv", "tsv", "colsep", "no_quotes", "header", "encoding"])]
+    #[arg(help_heading = headings::INPUT)]
     pub(super) null: bool,
-    /// Replace `{.}` by the line without its extension, `{/}` by the file name, `{//}` by the folder, and `{/.}` by
-    /// the file name without its extension
-    #[arg(long)]
+    /// Treat each line as a path: replace `{.}` with the path without its extension, `{/}` with the file name, `{//}`
+    /// with the directory, and `{/.}` with the file name without its extension
+    #[arg(long, help_heading = headings::INPUT)]
     paths: bool,
-    /// Read a table with commas, semicolons or tabs. `{2}` is its second column, and `{2/.}` a part as with --paths
-    #[arg(long, group = "table")]
+    /// Read a table whose columns are separated by commas, semicolons or tabs. In the command, `{2}` is the second
+    /// column, and `{2/.}` is a part of that column, as with --paths
+    #[arg(long, group = "table", help_heading = headings::INPUT)]
     csv: bool,
-    /// Read a table with tabs
-    #[arg(long, group = "table", conflicts_with = "colsep")]
+    /// Read a table whose columns are separated by tabs
+    #[arg(long, group = "table", conflicts_with = "colsep", help_heading = headings::INPUT)]
     tsv: bool,
-    /// Read a table with this character between its columns
-    #[arg(long, group = "table", value_parser = separator, value_name = "CHAR")]
+    /// Read a table whose columns are separated by this character
+    #[arg(long, group = "table", value_parser = separator, value_name = "CHAR", help_heading = headings::INPUT)]
     colsep: Option<u8>,
-    /// Take quotes as plain text, with --tsv or --colsep. Each line is then a row, and each separator ends a cell
-    #[arg(long, requires = "table", conflicts_with = "csv")]
+    /// With --tsv or --colsep, treat quotes as ordinary characters. Each line is then a row, and each separator ends a
+    /// cell
+    #[arg(long, requires = "table", conflicts_with = "csv", help_heading = headings::INPUT)]
     no_quotes: bool,
-    /// Take the first row of the table as the names of its columns, for placeholders such as `{city}`
-    #[arg(long, requires = "table")]
+    /// Use the first row of the table as column names, for placeholders such as `{city}`
+    #[arg(long, requires = "table", help_heading = headings::INPUT)]
     pub(super) header: bool,
     /// Convert the table to UTF-8 from this encoding, such as `windows-1252` or `shift_jis`
     #[arg(long, requires = "table", value_parser = encodings::find, value_name = "NAME")]
+    #[arg(help_heading = headings::INPUT)]
     encoding: Option<&'static Encoding>,
-    /// Submit tasks of this kind instead of commands. The input of each is its line, or its row as JSON
-    #[arg(long, conflicts_with_all = ["command", "folder", "env", "paths"])]
+    /// Submit tasks of this type instead of running a command. The input of each task is its line, or its table row as
+    /// JSON
+    #[arg(long, conflicts_with_all = ["command", "folder", "env", "paths"], visible_alias = "type")]
     pub(super) kind: Option<String>,
-    /// Print the command for each line, and run nothing; needs no cluster
-    #[arg(long)]
+    /// Print the command for each line without running it; this needs no cluster
+    #[arg(long, alias = "dryrun")]
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) command_options: CommandOptions,
-    /// Command to run. `{}` is replaced by the line; without a placeholder, the line becomes the last argument
+    /// Command to run. `{}` is replaced with the line; without a placeholder, the line is appended as the last argument
     #[arg(last = true, required_unless_present = "kind", value_name = "CMD")]
     pub(super) command: Vec<OsString>,
 }

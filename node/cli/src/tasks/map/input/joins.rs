@@ -67,7 +67,7 @@ impl Join {
             Self::Header => "repeats the header; all such lines are skipped",
             Self::PossibleHeader => "looks like a header, but runs because it may be data",
             Self::OtherWidth => "begins a file with another number of columns, or with another separator",
-            Self::WithinRow => "contains a byte order mark; if files were joined, one lacks its last line end",
+            Self::WithinRow => "contains a byte order mark; if files were joined, one of them lacks its final newline",
         };
         format!("line {line} {what}")
     }

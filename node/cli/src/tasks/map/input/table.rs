@@ -309,7 +309,8 @@ fn unclosed(number: u64) -> Diagnostic {
 
 pub(super) const NOT_UTF8: &str = "it is not UTF-8; name its encoding, for example --encoding windows-1252";
 
-pub(super) const ONE_BY_ONE: &str = "if files were joined, give them the same columns and separator, or run each alone";
+pub(super) const ONE_BY_ONE: &str =
+    "if files were joined, give them the same columns and separator, or run them separately";
 
 const QUOTING: &str = "quote the whole cell and double the quotes within it, or use --no-quotes with --tsv or --colsep";
 

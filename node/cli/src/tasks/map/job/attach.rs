@@ -83,7 +83,7 @@ impl<'a> Attachment<'a> {
         if self.has_missed {
             let folder = self.printer.folder.as_ref().map(|folder| quoted(&folder.path.to_string_lossy()));
             let flag = folder.map(|folder| format!(" --results {folder}")).unwrap_or_default();
-            output.note(format!("`tenure job retry --missing {}{flag}` makes missing outputs again", quoted(name)));
+            output.note(format!("`tenure job retry --missing {}{flag}` recreates the missing outputs", quoted(name)));
         }
         Ok(if job.is_closed { exit } else { Exit::FAILED })
     }
@@ -198,7 +198,7 @@ fn check_visible(task: &types::Task) -> Result<(), Diagnostic> {
     if task.kind != HIDDEN {
         return Ok(());
     }
-    Err(Diagnostic::new(Code::Forbidden, format!("the kind of {} is outside the prefix of the token", task.id))
+    Err(Diagnostic::new(Code::Forbidden, format!("the task type of {} is outside the prefix of the token", task.id))
         .hint("use a token without a prefix to read its output"))
 }
 

@@ -44,7 +44,7 @@ use crate::tasks::task_logs::{self, Reading, Source};
 pub enum Verb {
     /// List the jobs with their progress
     Ls,
-    /// Show the progress, the settings and the usage of a job, and its failures by their error
+    /// Show the progress, settings and resource usage of a job, and its failures grouped by error
     Get {
         /// Name of the job
         name: String,
@@ -53,52 +53,54 @@ pub enum Verb {
     Tasks(Tasks),
     /// Print the log of one task of a job
     Logs(Logs),
-    /// Print the outputs of a job in the order of its lines, until it has ended
+    /// Print the outputs of a job in the order of its input lines, until the job has finished
     ///
-    /// Ctrl-C detaches, and the job goes on. Exits with 1 if a line has failed or an output is missing.
+    /// Ctrl-C detaches from the job, which keeps running. Exits with 1 if a line has failed or an output is missing.
     Attach(Attach),
-    /// Wait until a job has ended; exits with 1 unless all its tasks are done
+    /// Wait until a job has finished; exits with 1 unless all its tasks have succeeded
     Wait {
         /// Name of the job
         name: String,
     },
-    /// Run the failed and the cancelled tasks of a job again
+    /// Run the failed and cancelled tasks of a job again
     ///
-    /// An amount such as --memory replaces that of these tasks, and 0 removes it. Their other amounts stay.
+    /// A resource flag such as --memory replaces the amount that these tasks request, and 0 removes the request. Their
+    /// other resource requests are kept.
     Retry(retry::Retry),
-    /// Change or clear settings of a job; the others stay
+    /// Change or clear some settings of a job, and keep the others
     Set(settings::Set),
-    /// Start no further task of a job; those that run go on
+    /// Stop starting the tasks of a job; running tasks continue
     Pause {
         /// Name of the job
         name: String,
     },
-    /// Let the tasks of a paused job start again
+    /// Allow the tasks of a paused job to start again
     Resume {
         /// Name of the job
         name: String,
     },
-    /// Cancel the tasks of a job that have not ended; its results stay
+    /// Cancel the unfinished tasks of a job, and keep its results
     Cancel {
         /// Name of the job
         name: String,
     },
-    /// Remove a job with its results
+    /// Remove a job and its results
     Rm {
         /// Name of the job
         name: String,
-        /// Remove it even if it has not ended, and cancel its tasks
+        /// Remove the job even if it has not finished, and cancel its tasks
         #[arg(short, long)]
         force: bool,
     },
     /// Remove a job, and erase its outputs, logs and history on all nodes
     ///
-    /// This cannot be undone. It includes all earlier jobs with this name. Exits with 1 if a task must stay.
+    /// This cannot be undone. All earlier jobs with the same name are erased as well. Exits with 1 if a task cannot be
+    /// erased yet.
     Erase {
-        /// Name of the job, which may have been removed
+        /// Name of the job, which may already have been removed
         #[arg(value_parser = api::parse::name)]
         name: String,
-        /// Erase it even if it has not ended, and cancel its tasks
+        /// Erase the job even if it has not finished, and cancel its tasks
         #[arg(short, long)]
         force: bool,
     },
@@ -118,7 +120,8 @@ pub struct Tasks {
 pub struct Logs {
     /// Name of the job
     name: String,
-    /// Number of the task, as `job tasks` shows it [default: the first failed one, else the first unfinished, else the last]
+    /// Number of the task, as shown by `job tasks` [default: the first failed task, or else the first unfinished task,
+    /// or else the last task]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     number: Option<u64>,
     #[command(flatten)]
@@ -130,7 +133,7 @@ pub struct Logs {
 pub struct Attach {
     /// Name of the job
     name: String,
-    /// Begin at this line
+    /// Start with the output of this input line
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     from: u64,
     #[command(flatten)]
@@ -241,7 +244,8 @@ async fn until_stopped(
             Ok(exit)
         }
         () = expiry(frame.timeout) => {
-            let why = "stopped by --timeout, which limits no line as `tenure map --attempt-timeout` does";
+            let why = "stopped by --timeout, which only limits this program; \
+                       to limit each line, use `tenure map --attempt-timeout`";
             Err(Diagnostic::new(Code::Timeout, why).hint(advice()))
         }
     }
@@ -249,5 +253,7 @@ async fn until_stopped(
 
 fn detached(name: &str) -> String {
     let name = quoted(name);
-    format!("the job goes on; `tenure job attach {name}` prints its outputs, and `tenure job cancel {name}` stops it")
+    format!(
+        "the job keeps running; `tenure job attach {name}` prints its outputs, and `tenure job cancel {name}` stops it"
+    )
 }

@@ -15,6 +15,7 @@ use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
 use crate::tasks::map::progress::warn_if_stuck;
 use crate::tasks::options::changes::Changes;
+use crate::tasks::options::headings;
 use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
 
 /// Flags of `job retry`.
@@ -22,17 +23,17 @@ use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
 pub struct Retry {
     /// Name of the job
     name: String,
-    /// Run these lines instead, even if they are done; at most 1000
+    /// Run these lines instead of the failed and cancelled lines, even if they have succeeded; at most 1000
     #[arg(value_name = "LINE")]
     lines: Vec<u64>,
-    /// Run the tasks instead that are done, but whose output is missing or cut
-    #[arg(long, conflicts_with = "lines")]
+    /// Instead, run the tasks that have succeeded but whose output is missing or truncated
+    #[arg(long, conflicts_with = "lines", help_heading = headings::SELECTION)]
     missing: bool,
-    /// With --missing, leave out the lines whose output is saved in this folder
-    #[arg(long, value_name = "DIR", requires = "missing", conflicts_with = "lines")]
+    /// With --missing, skip the lines whose output is saved in this directory
+    #[arg(long, value_name = "DIR", requires = "missing", conflicts_with = "lines", help_heading = headings::SELECTION)]
     results: Option<PathBuf>,
-    /// Include at-most-once tasks, although they may have run
-    #[arg(long)]
+    /// Include at-most-once tasks, although they may already have run
+    #[arg(long, help_heading = headings::SELECTION)]
     lost: bool,
     #[command(flatten)]
     changes: Box<Changes>,
@@ -66,7 +67,8 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
         }
     }
     if has_changes && answer.retried == 0 && answer.job.waiting > 0 {
-        output.warning("only ended tasks get new options; for the waiting ones, use `tenure job cancel` first");
+        output
+            .warning("only finished tasks get the new options; to change waiting tasks, use `tenure job cancel` first");
     }
     warn_if_stuck(&answer.job, &handle.cluster, output).await;
     if left_out > 0 {

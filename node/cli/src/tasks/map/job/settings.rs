@@ -21,21 +21,21 @@ use crate::tasks::map::settings::at_a_time;
 pub struct Set {
     /// Name of the job
     name: String,
-    /// Maximum number of tasks at a time
-    #[arg(short, long, value_name = "N", value_parser = at_a_time)]
+    /// Maximum number of tasks that run concurrently
+    #[arg(short, long, value_name = "N", value_parser = at_a_time, visible_alias = "concurrency", alias = "at-once")]
     jobs: Option<NonZeroU32>,
-    /// Priority of all its tasks that have not ended, and of later retries; a higher one goes first
+    /// Priority of the job's unfinished tasks and of later retries; tasks with a higher priority start first
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// Cancel the waiting tasks when this many have failed
+    /// Cancel the waiting tasks when this many tasks have failed
     #[arg(long, value_name = "N")]
     max_failures: Option<NonZeroU64>,
-    /// Time that the job and its results are kept after its end
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
+    /// Retention period of the job and its results, counted from the end of the job
+    #[arg(long, value_parser = parse::duration, value_name = "TIME", visible_alias = "retention")]
     keep: Option<Duration>,
     #[command(flatten)]
     hook: HookArgs,
-    /// Return these settings to their defaults
+    /// Reset these settings to their defaults
     #[arg(long, value_enum, value_delimiter = ',', value_name = "SETTING")]
     clear: Vec<Setting>,
 }
@@ -59,7 +59,7 @@ pub(super) async fn set(args: Set, frame: &Frame) -> Result<(), Diagnostic> {
         priority: args.priority,
     };
     if is_empty(&set) && args.clear.is_empty() {
-        return Err(Diagnostic::new(Code::Usage, "no setting is named").hint("`tenure help job set` lists them"));
+        return Err(Diagnostic::new(Code::Usage, "no setting was given").hint("`tenure help job set` lists them"));
     }
     let clear = args.clear.iter().map(|setting| match setting {
         Setting::Jobs => JobSetting::MaxRunning,

@@ -75,7 +75,7 @@ fn read_number(file: &mut BufReader<File>) -> io::Result<u64> {
 
 fn failure(error: io::Error) -> Diagnostic {
     Diagnostic::new(Code::Internal, format!("cannot store the input in {}: {error}", std::env::temp_dir().display()))
-        .hint("set TMPDIR to a folder with enough space")
+        .hint("set TMPDIR to a directory with enough space")
 }
 
 /// Maximum number of lines. With [`BYTES_MAX`], it keeps an endless input from filling the disk.

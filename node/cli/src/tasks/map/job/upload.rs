@@ -131,9 +131,9 @@ impl<'a> Upload<'a> {
             self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
         let expected = job.expected_tasks.unwrap_or(job.total);
         let (what, detail) = match equal_hashes {
-            0 => ("another command or folder, or other variables", format!("the job runs: {}", job.description)),
+            0 => ("another command, directory or environment", format!("the job runs: {}", job.description)),
             1 => ("other options", SAME_OPTIONS.to_owned()),
-            3 => ("another input", "its lines have other numbers; empty lines count, too".to_owned()),
+            3 => ("another input", "the line numbers differ; empty lines are counted, too".to_owned()),
             _ if expected != lines => {
                 ("another input", format!("the job has {}, and this input has {lines}", counted(expected, "line")))
             }
@@ -148,7 +148,7 @@ impl<'a> Upload<'a> {
         };
         let hint = match (equal_hashes, quoted(name)) {
             (1, name) => {
-                format!("repeat the original options; `tenure job retry {name}` takes new ones for failed lines")
+                format!("repeat the original options; `tenure job retry {name}` accepts new options for failed lines")
             }
             (_, name) => format!("choose another name, or remove the job with `tenure job rm {name}`"),
         };

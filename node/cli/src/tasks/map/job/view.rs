@@ -240,8 +240,7 @@ fn endangered(outputs: &JobOutputs) -> Option<String> {
 
 fn print_usage(usage: &JobUsage, output: &Output) {
     let memory = |bytes: u64| Resources::amount_text("memory", bytes);
-    let mut rows =
-        Vec::from_iter(usage.cpu_ms.as_ref().map(|found| usage_cells("processor time", found, times::rounded)));
+    let mut rows = Vec::from_iter(usage.cpu_ms.as_ref().map(|found| usage_cells("CPU time", found, times::rounded)));
     rows.extend(usage.peak_memory.as_ref().map(|found| usage_cells("peak memory, at least", found, memory)));
     if !rows.is_empty() {
         output.line("");

@@ -163,8 +163,8 @@ const LAST_OUTPUT: Duration = Duration::from_millis(500);
 /// Time after the end of a command at which the user learns why the step goes on.
 const QUIET: Duration = Duration::from_secs(5);
 
-const STILL_OPEN: &str =
-    "the command of the step has ended, but its stdout has not: a background program holds it, or the reader is slow";
+const STILL_OPEN: &str = "the command of the step has exited, but its stdout is still open: \
+                          a background program holds it, or the reader is slow";
 
 #[cfg(test)]
 mod tests {

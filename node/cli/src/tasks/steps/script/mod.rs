@@ -41,21 +41,23 @@ use crate::tasks::options::folder;
 /// `tenure step NAME -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of the step, which no other step of the task has
+    /// Name of the step, which must be unique within the task
     name: String,
-    /// Run this shell command as an `exec` task if the task ends without a result; it gets the same TENURE_STEP_KEY
+    /// Shell command that compensates for this step. It runs as an `exec` task if the task finishes without a result,
+    /// and receives the same TENURE_STEP_KEY
     #[arg(long, value_name = "COMMAND", value_parser = NonEmptyStringValueParser::new())]
     undo: Option<String>,
-    /// Run that command only on nodes with this label, in place of those of the task; repeat the flag for further labels
+    /// Run the undo command only on nodes with this label, instead of the labels that the task needs; may be repeated
     #[arg(long, requires = "undo", value_parser = parse::label, value_name = "KEY=VALUE")]
     undo_needs: Vec<(String, String)>,
-    /// If the command fails, store its exit code and stdout, so that later attempts get the same failure
+    /// If the command fails, store its exit code and stdout, so that later attempts get the same failure without
+    /// running it
     #[arg(long)]
     keep_failure: bool,
-    /// If the command fails, run it again in the next attempt; this is the default, and overrides --keep-failure
+    /// If the command fails, run it again in the next attempt. This is the default, and overrides --keep-failure
     #[arg(long)]
     rerun: bool,
-    /// The command
+    /// Command to run
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
 }
@@ -124,11 +126,11 @@ impl Args {
         if step.state == StepState::Done {
             return Ok(write_error.map_or(Exit::OK, |error| output.unwritten(&error)));
         }
-        let why = format!("step `{}` has failed for good: {}", step.name, step.error.as_deref().unwrap_or_default());
+        let why = format!("step `{}` has failed permanently: {}", step.name, step.error.as_deref().unwrap_or_default());
         if !self.keeps_failure() {
             record.blame().await?;
             return Err(Diagnostic::new(Code::TaskFailed, why)
-                .hint("no attempt runs this step again; a replay of the task does"));
+                .hint("later attempts do not run this step again; to run it again, replay the task"));
         }
         let Some(failure) = Failure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
         let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
@@ -177,7 +179,8 @@ fn success<'a>(printed: &'a Printed, files: &StepFiles) -> Result<Success<'a>, D
         (Some(value), Ok(effects)) => Success::Whole(value, effects),
         (Some(_), Err(why)) => Success::Unusable(why),
         (None, _) => Success::Unusable(format!(
-            "its stdout has more than the {} KiB that a step keeps; redirect it inside the step, as in sh -c 'CMD > FILE'",
+            "its stdout has more than the {} KiB that a step keeps; redirect it inside the step, \
+             as in sh -c 'CMD > FILE'",
             MAX_STEP_VALUE / 1024
         )),
     })

@@ -11,7 +11,7 @@ use api::types::{
     BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis,
 };
 use protocol::state::bounds::MAX_TASK_STEPS;
-use sdk::handler::exec::{KIND, Order};
+use sdk::handler::exec::{ExecPayload, KIND};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -102,11 +102,11 @@ impl<'a> Record<'a> {
         let unreadable = || Diagnostic::new(Code::Internal, format!("cannot read the settings of {id}"));
         let needs = found.options.ok_or_else(unreadable)?.needs;
         if found.kind != KIND {
-            return Ok(Declared { order: Order::default(), needs });
+            return Ok(Declared { order: ExecPayload::default(), needs });
         }
         let stored = self.ask(Some(BEFORE_COMMAND), description::INPUT.at(&id)).await?;
         let payload = decoded(stored.input.as_deref(), stored.input_encoding.as_ref()).unwrap_or_default();
-        Ok(Declared { order: Order::of_task(KIND, &payload).ok_or_else(unreadable)?, needs })
+        Ok(Declared { order: ExecPayload::of_task(KIND, &payload).ok_or_else(unreadable)?, needs })
     }
 
     pub(super) async fn add_undo(&self, task: NewTask) -> Result<(), Diagnostic> {
@@ -209,7 +209,9 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
     if error.code != Code::Unauthorized {
         return error;
     }
-    error.hint("a worker passes on its token only if that is in TENURE_TOKEN; otherwise give each step --token-file")
+    error.hint(
+        "a worker passes on its token only if the token is in TENURE_TOKEN; otherwise give each step --token-file",
+    )
 }
 
 /// Time without an answer after which a step fails whose command has not run. Its process may be unable to reach a node.

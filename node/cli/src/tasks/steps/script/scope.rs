@@ -29,14 +29,14 @@ impl Scope {
             return Err(refusal("a step must be part of a task, and this command does not run in one", hint));
         };
         let Some(prefix) = variable(STEP_PREFIX).filter(|text| !text.is_empty()) else {
-            let hint = "upgrade the nodes and the worker, and leave the variable unchanged";
+            let hint = "upgrade the nodes and the worker, and do not change this environment variable";
             return Err(refusal(&format!("this attempt cannot have steps: it lacks {STEP_PREFIX}"), hint));
         };
         // An undo command has the key of a step of another task.
         if let Some(outer) =
             variable(STEP_KEY).as_deref().and_then(|key| key.strip_prefix(prefix.as_str())?.strip_prefix('/'))
         {
-            let hint = "run the inner command without `tenure step`, or the outer one";
+            let hint = "remove `tenure step` from either the inner or the outer command";
             return Err(refusal(&format!("a step cannot run inside another one, here `{outer}`"), hint));
         }
         let number = variable("TENURE_ATTEMPT").and_then(|id| id.split_once('#')?.1.parse().ok());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use api::types::NewTask;
-use sdk::handler::exec::{Order, STEP_KEY};
+use sdk::handler::exec::{ExecPayload, STEP_KEY};
 use sdk::handler::word::Word;
 
 use crate::tasks::options::command_task;
@@ -15,21 +15,21 @@ use crate::tasks::options::command_task;
 /// The settings with which the task of a step was submitted.
 pub(super) struct Declared {
     /// Empty unless it is an `exec` task.
-    pub(super) order: Order,
+    pub(super) order: ExecPayload,
     pub(super) needs: BTreeMap<String, String>,
 }
 
 impl Declared {
     /// Returns the task that runs `script` for the step with this key, which runs in the folder `current`.
     pub(super) fn undo_task(self, script: &str, key: &str, current: PathBuf) -> NewTask {
-        let Order { mut env, folder, home, .. } = self.order;
+        let ExecPayload { mut env, folder, home, .. } = self.order;
         env.insert(STEP_KEY.to_owned(), Word(key.into()));
         // Another folder may be a temporary one of the script, which the undo command must not require.
         let folder = folder.filter(|folder| current == folder.0);
         let preferred_folder = folder.is_none().then_some(Word(current.into()));
         // Without `-u`, a variable that only the script had would turn `rm -rf /srv/$DB` into `rm -rf /srv/`.
         let command = ["sh", "-uc", script].map(|word| Word(word.into())).into();
-        let order = Order { command, folder, env, preferred_folder, home, ..Order::default() };
+        let order = ExecPayload { command, folder, env, preferred_folder, home, ..ExecPayload::default() };
         command_task(&order, &NewTask { needs: self.needs, ..NewTask::default() })
     }
 }

@@ -1,0 +1,123 @@
+//! Tests of the flags of all task commands: their aliases, and their help.
+
+use std::collections::BTreeSet;
+
+use clap::{Command, CommandFactory as _, Parser};
+
+use super::{limit, map, run, schedule, submit, task_list, task_verb, worker};
+
+/// The task commands, under the names that they have in `tenure`.
+#[derive(Debug, Parser)]
+enum Tasks {
+    Run(Box<run::Args>),
+    Submit(Box<submit::Args>),
+    Map(Box<map::Args>),
+    Ps(Box<task_list::PsArgs>),
+    #[command(subcommand)]
+    Job(Box<map::job::Verb>),
+    #[command(subcommand)]
+    Task(Box<task_verb::Verb>),
+    #[command(subcommand)]
+    Schedule(Box<schedule::Verb>),
+    #[command(subcommand)]
+    Limit(Box<limit::Verb>),
+    #[command(subcommand)]
+    Worker(Box<worker::Verb>),
+}
+
+/// Returns the commands at any depth.
+fn commands(command: &Command) -> Vec<&Command> {
+    command.get_subcommands().flat_map(|inner| [inner].into_iter().chain(commands(inner))).collect()
+}
+
+fn help(path: &str) -> String {
+    let words = ["tenure"].into_iter().chain(path.split(' ')).chain(["--help"]);
+    let text = Tasks::try_parse_from(words).unwrap_err().to_string();
+    Vec::from_iter(text.split_whitespace()).join(" ")
+}
+
+#[test]
+fn an_alias_has_the_effect_of_its_flag() {
+    let parsed = |line: String| {
+        let words = ["tenure"].into_iter().chain(line.split(' '));
+        format!("{:?}", Tasks::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")))
+    };
+    for (line, flag, aliases) in [
+        ("submit a FLAG k", "key", "idempotency-key"),
+        ("submit a FLAG 5s", "in", "delay countdown"),
+        ("submit a FLAG 2040-12-24T02:00:00Z", "at", "eta"),
+        ("submit a FLAG 5", "retries", "max-retries"),
+        ("submit a FLAG 5s", "backoff", "retry-delay"),
+        ("submit a FLAG 5s", "backoff-max", "max-retry-delay"),
+        ("submit a FLAG 5s", "attempt-timeout", "time-limit"),
+        ("submit a FLAG 5h", "keep", "retention"),
+        ("submit a FLAG t1,t2", "after", "depends-on"),
+        ("submit a FLAG b", "on-failure-kind", "on-failure-type"),
+        ("run FLAG k true", "key", "idempotency-key"),
+        ("run FLAG /srv true", "folder", "workdir chdir cwd directory"),
+        ("run FLAG 1GiB true", "memory", "mem"),
+        ("run FLAG 2 true", "cpus", "cpus-per-task"),
+        ("run FLAG 2 true", "gpus", "gpus-per-task"),
+        ("map FLAG 2 -- true", "jobs", "concurrency at-once max-procs"),
+        ("map FLAG a -- true", "job", "job-name"),
+        ("map FLAG a -- true", "input", "arg-file"),
+        ("map FLAG -- true", "dry-run", "dryrun"),
+        ("map FLAG a", "kind", "type"),
+        ("job set a FLAG 2", "jobs", "concurrency at-once"),
+        ("job retry a FLAG 2", "retries", "max-retries"),
+        ("limit set a FLAG 2", "at-once", "concurrency"),
+        ("worker exec a FLAG 2 -- true", "slots", "concurrency"),
+        ("schedule add a --cron @daily FLAG UTC -- true", "tz", "timezone"),
+        ("schedule add a FLAG 1h -- true", "every", "interval"),
+        ("schedule set a FLAG 1", "payload", "input"),
+        ("task ls FLAG a", "kind", "type"),
+    ] {
+        let with = |name: &str| parsed(line.replace("FLAG", &format!("--{name}")));
+        for alias in aliases.split(' ') {
+            assert_eq!(with(alias), with(flag), "{line}: --{alias}");
+        }
+    }
+}
+
+#[test]
+fn no_two_flags_of_a_command_share_a_name_and_common_aliases_are_everywhere() {
+    let everywhere = [
+        ("key", "idempotency-key"),
+        ("in", "delay"),
+        ("at-once", "concurrency"),
+        ("kind", "type"),
+        ("keep", "retention"),
+        ("retries", "max-retries"),
+    ];
+    for command in commands(&Tasks::command()) {
+        let mut names = BTreeSet::new();
+        for flag in command.get_arguments() {
+            for name in flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default()) {
+                assert!(names.insert(name), "`{command}` has --{name} twice");
+            }
+            if let Some((_, alias)) = everywhere.iter().find(|(name, _)| flag.get_long() == Some(*name)) {
+                let aliases = flag.get_visible_aliases().unwrap_or_default();
+                assert!(aliases.contains(alias), "`{command}` lacks --{alias}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_help_page_groups_its_flags() {
+    for command in commands(&Tasks::command()) {
+        let ungrouped = command.get_arguments().filter(|flag| flag.get_help_heading().is_none()).count();
+        assert!(ungrouped <= 10, "`{command}` has {ungrouped} flags without a heading");
+    }
+}
+
+#[test]
+fn the_help_says_that_a_scheduled_command_may_run_several_times() {
+    let text = help("schedule add");
+    assert!(text.contains("at least once") && text.contains("retried three times by default"), "{text}");
+}
+
+#[test]
+fn the_help_says_that_queue_takes_no_name() {
+    assert!(help("submit").contains("not the name of a queue"));
+}
