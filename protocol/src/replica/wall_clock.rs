@@ -113,7 +113,7 @@ impl Replica {
             (Command::Ticks(_), &Answer::Count(stuck)) => {
                 self.wall_clock.busy_until = Nanos(0);
                 if stuck > 0 && self.mastering.is_some() {
-                    let why = "the cluster is full, or this node finds no next date for them";
+                    let why = "the cluster is full, or this node cannot compute their next scheduled time";
                     self.warn(format!("{stuck} schedules submit no task and try again later: {why}"));
                 }
             }

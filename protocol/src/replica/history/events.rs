@@ -235,7 +235,7 @@ fn order(command: &Command, answer: &Answer) -> Option<Fact> {
         (Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next }), Answer::Submitted(_))
             if next > expected && ticks.first() != Some(expected) =>
         {
-            let fact = Fact::frequent("schedule.missed", "submitted no task for a date that came too late");
+            let fact = Fact::frequent("schedule.missed", "submitted no task, because the scheduled time was missed");
             Some(fact.subject(format!("schedule {name}")).scope(name))
         }
         (Operation::Pause(order), Answer::Ok) => Some(match order {
