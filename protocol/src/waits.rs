@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::numbered;
-use crate::state::{LiveTask, Need, Resources, WorkerOffer};
+use crate::state::{LiveTask, Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 
 numbered! {
@@ -60,8 +60,8 @@ numbered! {
         3, V9 => pub slots: u64,
         /// The labels of the task that all of them lack.
         4, V9 => pub missing_labels: BTreeMap<String, String>,
-        /// The greatest amount of each asked resource at any of them. It is the free amount for [`Unfit::IN_USE`], the one
-        /// that parents leave for [`Unfit::PARENTS`], and otherwise the offered one.
+        /// The greatest amount of each asked resource at any of them. It is the free amount for [`Unfit::IN_USE`], the
+        /// one that parents leave for [`Unfit::PARENTS`], and otherwise the offered one.
         5, V9 => pub most: Resources,
     }
 }
@@ -77,7 +77,8 @@ numbered! {
     } and {
         /// The end of the reason at this worker.
         1, V9 => pub end: WaitEnd,
-        /// The display names of the free GPUs that the task avoids. It is empty if the reason concerns the whole worker.
+        /// The display names of the free GPUs that the task avoids. It is empty if the reason concerns the whole
+        /// worker.
         2, V9 => pub gpus: Vec<String>,
     }
 }
@@ -174,8 +175,8 @@ impl Unfit {
     pub const IN_USE: Self = Self(120);
     /// The resources are free, but earmarked for another task.
     pub const EARMARKED: Self = Self(121);
-    /// The same, but the task would start with a time limit that ends in time. The end of the reason has the latest start
-    /// of the other task. If that is unknown, any limit will do.
+    /// The same, but the task would start with a time limit that ends in time. The end of the reason has the latest
+    /// start of the other task. If that is unknown, any limit will do.
     pub const NO_TIME_LIMIT: Self = Self(122);
 
     /// This task has failed there, and waits for another worker or GPU.
@@ -194,8 +195,8 @@ impl Unfit {
     /// # Errors
     ///
     /// The first rule that refuses the task.
-    pub fn check_offer(need: &Need, offer: &WorkerOffer, is_drained: bool) -> Result<(), Self> {
-        need.check(offer)?;
+    pub fn check_offer(requirements: &Requirements, offer: &WorkerOffer, is_drained: bool) -> Result<(), Self> {
+        requirements.check(offer)?;
         Self::DRAINED.unless(!is_drained)?;
         Self::ZERO_SLOTS.unless(offer.capacity() > 0)
     }
@@ -205,9 +206,13 @@ impl Unfit {
     /// # Errors
     ///
     /// The first rule that refuses the task.
-    pub fn check_without_master(need: &Need, offer: &WorkerOffer, is_drained: bool) -> Result<(), Self> {
-        Self::check_offer(need, offer, is_drained)?;
-        Self::PARENTS.unless(!offer.needs_parents_to_end(&need.resources))
+    pub fn check_without_master(
+        requirements: &Requirements,
+        offer: &WorkerOffer,
+        is_drained: bool,
+    ) -> Result<(), Self> {
+        Self::check_offer(requirements, offer, is_drained)?;
+        Self::PARENTS.unless(!offer.needs_parents_to_end(&requirements.resources))
     }
 
     /// Refuses a task for this reason, unless the rule is met.
@@ -234,16 +239,16 @@ impl TaskWait {
     #[must_use]
     pub fn from_offers<'a>(
         task: TaskId,
-        need: &Need,
+        requirements: &Requirements,
         workers: impl IntoIterator<Item = (NodeId, &'a WorkerOffer, bool)>,
     ) -> Self {
-        let mut wait = Self::new(task, need.kind.clone());
+        let mut wait = Self::new(task, requirements.kind.clone());
         for (worker, offer, is_drained) in workers {
-            let group = wait.group(Unfit::check_without_master(need, offer, is_drained).err(), need);
+            let group = wait.group(Unfit::check_without_master(requirements, offer, is_drained).err(), requirements);
             group.add(worker, offer);
             match group.unfit {
-                Some(Unfit::PARENTS) => group.note_amounts(need, &offer.attainable()),
-                _ => group.note_amounts(need, &offer.resources),
+                Some(Unfit::PARENTS) => group.note_amounts(requirements, &offer.attainable()),
+                _ => group.note_amounts(requirements, &offer.resources),
             }
         }
         wait
@@ -262,9 +267,9 @@ impl TaskWait {
     }
 
     /// Returns the group with this reason, which may be new.
-    pub(crate) fn group(&mut self, unfit: Option<Unfit>, need: &Need) -> &mut WorkerGroup {
+    pub(crate) fn group(&mut self, unfit: Option<Unfit>, requirements: &Requirements) -> &mut WorkerGroup {
         let index = self.workers.iter().position(|group| group.unfit == unfit).unwrap_or_else(|| {
-            self.workers.push(WorkerGroup { missing_labels: need.labels.clone(), ..WorkerGroup::new(unfit) });
+            self.workers.push(WorkerGroup { missing_labels: requirements.labels.clone(), ..WorkerGroup::new(unfit) });
             self.workers.len() - 1
         });
         &mut self.workers[index]
@@ -300,8 +305,8 @@ impl WorkerGroup {
     }
 
     /// Records the amounts that one worker has for a task.
-    pub(crate) fn note_amounts(&mut self, need: &Need, amounts: &Resources) {
-        for (name, _) in need.resources.iter() {
+    pub(crate) fn note_amounts(&mut self, requirements: &Requirements, amounts: &Resources) {
+        for (name, _) in requirements.resources.iter() {
             self.most.set(name, self.most.get(name).max(amounts.get(name)));
         }
     }

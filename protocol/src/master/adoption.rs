@@ -1,14 +1,15 @@
-//! Adoption: a master keeps the grants of attempts that survive outages, until their workers have had time to return.
+//! Adoption: after an outage, the master keeps the grants of attempts that may survive outages until their workers have
+//! had time to reconnect.
 //!
-//! Such an attempt keeps its session and its fence. So the master adopts it by welcoming its worker to the same session,
-//! and only has to keep that session alive until then (D26).
+//! Such an attempt keeps its session and its fencing token. The master adopts it by welcoming its worker to the same
+//! session, and only has to keep that session alive until then (D26).
 //!
-//! An outage ends with a new epoch, or when a sole voter wakes up. That voter keeps its epoch, and cluster time has gone
-//! on, so all sessions are due at once.
+//! An outage ends with a new epoch, or when the only voter of a cluster resumes after a pause. That voter keeps its
+//! epoch, and cluster time has advanced, so all sessions are due to expire at the same moment.
 //!
 //! # Invariants
 //!
-//! * Sessions only end later for this, which is safe for every right.
+//! * Adoption only makes sessions end later, which is safe for every coordination primitive.
 //! * Workers without such attempts are not affected.
 
 use std::time::Duration;

@@ -19,7 +19,7 @@ use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
 use crate::sorting::CollectTree as _;
 use crate::state::compat;
-use crate::state::{Assigned, Begun, Delivery, Host, LiveTask, ReleaseCause, Setbacks};
+use crate::state::{Assigned, Begun, Delivery, FailureHistory, Host, LiveTask, ReleaseCause};
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::worker::LAST_WORDS;
 
@@ -301,22 +301,26 @@ impl Master {
 
     /// Sets the time for which a lost task is not placed again, in a cluster of this many nodes.
     ///
-    /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire over
-    /// one renewal period. A task that moved at once could go from one dead worker to the next, and fail as the cause of
-    /// their deaths (D27).
+    /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire
+    /// over one renewal period. A task that moved at once could go from one dead worker to the next, and fail as the
+    /// cause of their deaths (D27).
     pub(super) fn scale_loss_pause(&mut self, nodes: usize) {
         let renewals = if nodes <= FEW_NODES { 0 } else { 2 * stretch(nodes) };
         self.live_tasks.loss_pause = self.profile.renewal * renewals;
     }
 
-    /// Returns true if the death of its worker does not count against a task: one more would be its end, and something else may be the cause.
+    /// Returns true if the death of its worker does not count against a task: one more would be its end, and something
+    /// else may be the cause.
     ///
-    /// The cause is most likely the one attempt that had not run for long, so a task is only blamed if it was that. After [`SPARED_MAX`] times
-    /// it is not spared again, because it may be the cause all the same.
+    /// The cause is most likely the one attempt that had not run for long, so a task is only blamed if it was that.
+    /// After [`SPARED_MAX`] times it is not spared again, because it may be the cause all the same.
     fn is_spared(&self, now: Nanos, task: TaskId) -> bool {
         let Some((record, grant, _)) = self.live_tasks.granted(task) else { return false };
-        let may_be_last = |setbacks: &&Setbacks| is_suspect(setbacks) && setbacks.spared < SPARED_MAX;
-        if record.spec.delivery != Delivery::AtLeastOnce || record.setbacks.as_deref().filter(may_be_last).is_none() {
+        let may_be_last =
+            |failure_history: &&FailureHistory| is_suspect(failure_history) && failure_history.spared < SPARED_MAX;
+        if record.spec.delivery != Delivery::AtLeastOnce
+            || record.failure_history.as_deref().filter(may_be_last).is_none()
+        {
             return false;
         }
         let time = self.clock.time(now);
@@ -324,7 +328,7 @@ impl Master {
         let is_on_trial = |task: &TaskId| {
             let granted = self.live_tasks.granted(*task).filter(|(_, _, dispatch)| *dispatch != DispatchState::Never);
             granted.is_some_and(|(record, grant, _)| {
-                let suspect = record.setbacks.as_deref().filter(|setbacks| is_suspect(setbacks));
+                let suspect = record.failure_history.as_deref().filter(|failure_history| is_suspect(failure_history));
                 grant.since + trial(suspect) > time
             })
         };
@@ -337,7 +341,7 @@ impl Master {
         grant.since + timeout + LAST_WORDS + self.profile.heartbeat
     }
 
-    /// Cancels the reservation of a task, and returns it.
+    /// Cancels the grant in flight of a task, and returns it.
     fn unreserve(&mut self, task: TaskId) -> Option<Box<Holding>> {
         self.live_tasks.members.starting.remove(&task);
         let node = self.live_tasks.reserved_for(task)?;

@@ -1,25 +1,26 @@
-//! The workers during one placement.
+//! The candidates: the state of the workers during one placement.
 //!
-//! A placement reads the index of offers and does not change it. It keeps its own record of each worker that it meets.
+//! A placement reads the index of offers but does not change it. Instead, it keeps its own record of each worker that
+//! it examines, and counts its new grants there.
 //!
 //! # Invariants
 //!
-//! * During a placement, loads only grow and no worker gains room. So a standing in the index or in a [`Choice`] is a
-//!   lower bound, and the least one that is still true belongs to the best worker.
+//! * During a placement, loads only grow and no worker gains capacity. A [`LoadRank`] in the index or in a
+//!   [`WorkerSearch`] is therefore a lower bound, and the lowest one that is still accurate belongs to the best worker.
 
-mod choice;
+mod worker_search;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) use self::choice::Choice;
+pub(super) use self::worker_search::WorkerSearch;
 use super::faults::Faults;
-use super::filter::{DepthRoom, Isolation, Keepers, Spare, Trial};
+use super::filter::{DepthRoom, Isolation, ResourceHolders, Spare, Trial};
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED};
-use super::offer_index::{Group, Standing};
+use super::offer_index::{Group, LoadRank};
 use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
-use crate::state::{GpuOffer, GpuSet, Need, Resources, WorkerOffer};
+use crate::state::{GpuOffer, GpuSet, Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
 use crate::version::Version;
 use crate::waits::Unfit;
@@ -27,7 +28,7 @@ use crate::worker::Room;
 
 /// The facts on which a placement is based.
 #[derive(Clone, Copy)]
-pub(super) struct Ground<'a> {
+pub(super) struct ClusterView<'a> {
     pub(super) live_tasks: &'a LiveTasks,
     pub(super) workers: &'a WorkerTable,
     pub(super) faults: &'a Faults,
@@ -36,11 +37,11 @@ pub(super) struct Ground<'a> {
     pub(super) now: ClusterTime,
 }
 
-impl Ground<'_> {
-    /// Returns the GPUs of a known worker, if a grant for this need would name some. They are those of its last `Hello`,
-    /// because the log learns of taken ones too late for the next grant.
-    pub(super) fn gpus_for(&self, node: NodeId, need: &Need) -> Option<&GpuOffer> {
-        let names_gpus = need.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
+impl ClusterView<'_> {
+    /// Returns the GPUs of a known worker, if a grant for these requirements would name some. They are those of its
+    /// last `Hello`, because the log learns of taken ones too late for the next grant.
+    pub(super) fn gpus_for(&self, node: NodeId, requirements: &Requirements) -> Option<&GpuOffer> {
+        let names_gpus = requirements.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
         self.workers[&node].offer.gpus.as_deref().filter(|_| names_gpus)
     }
 
@@ -54,7 +55,7 @@ impl Ground<'_> {
 
 /// The workers that may get tasks, with the changes by this placement.
 pub(super) struct Candidates<'a> {
-    ground: Ground<'a>,
+    cluster: ClusterView<'a>,
     met: BTreeMap<NodeId, Box<Candidate<'a>>>,
     /// The number of workers with room.
     free: usize,
@@ -62,7 +63,7 @@ pub(super) struct Candidates<'a> {
     gaps: Vec<(&'a Group, LargestGaps)>,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
-    /// True if workers get tasks beyond their slots. It must not become true while a [`Choice`] exists.
+    /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists.
     pub(super) may_prefetch: bool,
     pub(super) jobs: JobRoom<'a>,
 }
@@ -77,7 +78,7 @@ pub(super) struct Candidate<'a> {
     /// The free slots of each kind.
     room: Room<'a>,
     depths: Option<Box<DepthRoom>>,
-    pub(super) keepers: Keepers<'a>,
+    pub(super) resource_holders: ResourceHolders<'a>,
     /// The resources that no attempt holds.
     pub(super) free: Resources,
     pub(super) spare: Spare<'a>,
@@ -91,22 +92,22 @@ pub(super) struct Candidate<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn new(ground: Ground<'a>) -> Self {
-        let (free, jobs) = (ground.workers.offers().all().free.len(), ground.live_tasks.job_room());
-        Self { ground, met: BTreeMap::new(), free, gaps: Vec::new(), skips_shared: false, may_prefetch: false, jobs }
+    pub(super) fn new(cluster: ClusterView<'a>) -> Self {
+        let (free, jobs) = (cluster.workers.offers().all().free.len(), cluster.live_tasks.job_room());
+        Self { cluster, met: BTreeMap::new(), free, gaps: Vec::new(), skips_shared: false, may_prefetch: false, jobs }
     }
 
-    pub(super) fn ground(&self) -> Ground<'a> {
-        self.ground
+    pub(super) fn cluster_view(&self) -> ClusterView<'a> {
+        self.cluster
     }
 
-    /// Returns false if no worker that may meet a need has its amounts left.
-    pub(super) fn may_cover(&mut self, need: &Need) -> bool {
-        let (offers, asked) = (self.ground.workers.offers(), &need.resources);
+    /// Returns false if no worker that may meet these requirements has enough resources left.
+    pub(super) fn may_cover(&mut self, requirements: &Requirements) -> bool {
+        let (offers, asked) = (self.cluster.workers.offers(), &requirements.resources);
         // The gaps of all workers rule out most sizes without a search for their group.
         asked.is_empty()
             || (self.gaps(offers.all()).may_cover(asked)
-                && offers.narrowest(need).is_some_and(|group| self.gaps(group).may_cover(asked)))
+                && offers.narrowest(requirements).is_some_and(|group| self.gaps(group).may_cover(asked)))
     }
 
     fn gaps(&mut self, group: &'a Group) -> &LargestGaps {
@@ -119,10 +120,10 @@ impl<'a> Candidates<'a> {
     }
 
     /// Keeps resources of a worker for a task, and returns them.
-    pub(super) fn earmark(&mut self, node: NodeId, task: (TaskId, &Need)) -> Resources {
+    pub(super) fn earmark(&mut self, node: NodeId, task: (TaskId, &Requirements)) -> Resources {
         self.gaps.clear();
-        let (ground, candidate) = (self.ground, self.meet(node));
-        candidate.spare.earmark(task, node, candidate.offer, ground)
+        let (cluster, candidate) = (self.cluster, self.meet(node));
+        candidate.spare.earmark(task, node, candidate.offer, cluster)
     }
 
     /// Returns true if any worker has room.
@@ -132,32 +133,35 @@ impl<'a> Candidates<'a> {
 
     /// Returns offers of workers with room that lead to the same ready tasks as those of all such workers.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
-        let index = self.ground.workers.offers();
+        let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.met.get(node).is_none_or(|candidate| candidate.has_room());
-        let needs: Vec<&Need> = self.ground.live_tasks.searched_needs().take(self.free).collect();
+        let needs: Vec<&Requirements> = self.cluster.live_tasks.searched_requirements().take(self.free).collect();
         let sample: BTreeSet<NodeId> = if needs.len() < self.free {
-            needs.into_iter().filter_map(|need| index.free_with_beginning(need)?.find(has_room)).collect()
+            needs
+                .into_iter()
+                .filter_map(|requirements| index.free_with_beginning(requirements)?.find(has_room))
+                .collect()
         } else {
-            index.all().free.iter().map(|standing| standing.node).filter(has_room).collect()
+            index.all().free.iter().map(|load_rank| load_rank.node).filter(has_room).collect()
         };
         sample.into_iter().filter_map(|node| index.offer(node)).collect()
     }
 
-    /// Takes a slot of a worker that a [`Choice`] has returned, and returns its session.
-    pub(super) fn take(&mut self, node: NodeId, need: &Need) -> SessionId {
+    /// Takes a slot of a worker that a [`WorkerSearch`] has returned, and returns its session.
+    pub(super) fn take(&mut self, node: NodeId, requirements: &Requirements) -> SessionId {
         self.gaps.clear();
         let candidate = self.meet(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
         candidate.has_new_grant = true;
-        if !need.resources.is_empty() {
-            candidate.free -= &need.resources;
-            candidate.spare.amounts -= &need.resources;
-            candidate.keepers.take(need);
+        if !requirements.resources.is_empty() {
+            candidate.free -= &requirements.resources;
+            candidate.spare.amounts -= &requirements.resources;
+            candidate.resource_holders.take(requirements);
         }
-        candidate.room.take(&need.kind);
+        candidate.room.take(&requirements.kind);
         if let Some(depths) = &mut candidate.depths {
-            depths.take(need.depth);
+            depths.take(requirements.depth);
         }
         if had_room && !candidate.has_room() {
             self.free -= 1;
@@ -165,7 +169,7 @@ impl<'a> Candidates<'a> {
         session
     }
 
-    /// Returns true if a worker that a [`Choice`] has returned would only prefetch the task.
+    /// Returns true if a worker that a [`WorkerSearch`] has returned would only prefetch the task.
     pub(super) fn is_busy(&mut self, node: NodeId) -> bool {
         let candidate = self.meet(node);
         candidate.offer.is_busy_at(candidate.load)
@@ -173,13 +177,13 @@ impl<'a> Candidates<'a> {
 
     /// Gives a worker no further tasks, for the sake of a trial.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
-        if self.ground.workers.offers().offer(node).is_some() {
+        if self.cluster.workers.offers().offer(node).is_some() {
             self.free -= usize::from(self.meet(node).has_room());
             self.meet(node).isolation.bars_all.get_or_insert(trial);
         }
     }
 
-    /// Lets a worker in the index have a free slot, whatever its load. No [`Choice`] may exist.
+    /// Lets a worker in the index have a free slot, whatever its load. No [`WorkerSearch`] may exist.
     pub(super) fn open_extra_slot(&mut self, node: NodeId) {
         let candidate = self.meet(node);
         let had_room = candidate.has_room();
@@ -189,7 +193,7 @@ impl<'a> Candidates<'a> {
 
     /// Gives a worker no further suspects.
     pub(super) fn close_to_suspects(&mut self, node: NodeId, trial: Trial) {
-        if self.ground.workers.offers().offer(node).is_some() {
+        if self.cluster.workers.offers().offer(node).is_some() {
             self.meet(node).isolation.bars_suspects = Some(trial);
         }
     }
@@ -201,36 +205,36 @@ impl<'a> Candidates<'a> {
     }
 
     /// Returns true if a worker could take such a task when it is idle.
-    pub(super) fn fits(&self, node: NodeId, need: &Need) -> bool {
-        self.check_offer(need, node).is_ok()
+    pub(super) fn fits(&self, node: NodeId, requirements: &Requirements) -> bool {
+        self.check_offer(requirements, node).is_ok()
     }
 
     /// Returns the record of a worker that is in the index.
     pub(super) fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
-        let ground = self.ground;
-        self.met.entry(node).or_insert_with(|| Box::new(Candidate::new(ground, node)))
+        let cluster = self.cluster;
+        self.met.entry(node).or_insert_with(|| Box::new(Candidate::new(cluster, node)))
     }
 }
 
 impl<'a> Candidate<'a> {
-    fn new(ground: Ground<'a>, node: NodeId) -> Self {
-        let worker = ground.workers.get(&node).expect("the index has only known workers");
+    fn new(cluster: ClusterView<'a>, node: NodeId) -> Self {
+        let worker = cluster.workers.get(&node).expect("the index has only known workers");
         let session = worker.session.as_ref().expect("the index has only workers with a session");
         let mut room = Room::of(&session.offer);
         if room.is_shared() {
-            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.need.kind));
+            worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.requirements.kind));
         }
         Self {
             node,
-            is_at_master: worker.location(node) == ground.own,
+            is_at_master: worker.location(node) == cluster.own,
             session: session.session,
             load: worker.ledger.busy_slots(),
             offer: &session.offer,
             room,
             depths: DepthRoom::of(worker),
-            keepers: Keepers::new(&session.offer, &worker.ledger),
+            resource_holders: ResourceHolders::new(&session.offer, &worker.ledger),
             free: session.offer.free_beside(worker.ledger.resources()),
-            spare: Spare::of(node, ground),
+            spare: Spare::of(node, cluster),
             isolation: Isolation::default(),
             is_full: worker.is_full,
             has_new_grant: false,
@@ -238,12 +242,12 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Returns the standing of the worker, if it has a slot for this kind.
-    pub(super) fn check_slot(&self, kind: &str, may_prefetch: bool) -> Result<Standing, Unfit> {
+    /// Returns the load rank of the worker, if it has a slot for this kind.
+    pub(super) fn check_slot(&self, kind: &str, may_prefetch: bool) -> Result<LoadRank, Unfit> {
         Unfit::HANDED_BACK.unless(!self.is_full)?;
         let closed = self.depths.as_deref().map(DepthRoom::closed).unwrap_or_default();
-        let standing = Standing::new(self.node, self.load, self.offer, closed, self.is_at_master);
-        standing.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
+        let load_rank = LoadRank::new(self.node, self.load, self.offer, closed, self.is_at_master);
+        load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
     }
 
     /// Refuses amounts that are not free.

@@ -1,11 +1,11 @@
-//! Cluster time, as the master estimates it between two entries.
+//! The master's estimate of cluster time between two log entries.
 //!
 //! # Invariants
 //!
-//! * The estimate is never ahead of the time that the leader would put on an entry at this moment. An entry was stamped
-//!   before the master hears of it, and both use the same clock. So what is due by this clock is also due in the entry
-//!   with the decision.
-//! * The estimate never goes back.
+//! * The estimate is never ahead of the time that the leader would put on an entry at this moment, because an entry is
+//!   stamped before the master receives it, and both use the same clock. A deadline that has passed by this estimate
+//!   has therefore also passed in the entry that carries the decision.
+//! * The estimate never decreases.
 
 use std::time::Duration;
 

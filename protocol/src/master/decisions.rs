@@ -1,11 +1,12 @@
-//! Decisions of one kind that the log has not answered yet.
+//! The pending decisions of one type: the master has made them, but the log has not applied or rejected them yet.
 //!
 //! # Invariants
 //!
-//! * At most one decision per key is pending, and at most [`UNDER_WAY_MAX`] in all, with [`BYTES_MAX`] bytes at most.
-//! * A decision is handed out once, and once more each time that its proposal is dropped. Unless the caller takes all
-//!   of them, the decisions that are handed out and not answered have at most [`HANDED_OUT_MAX`] bytes, or are a single
-//!   one.
+//! * At most one decision per key is pending. In total, at most [`UNDER_WAY_MAX`] decisions with at most [`BYTES_MAX`]
+//!   bytes are pending.
+//! * A decision is handed out for a proposal once, and again each time that its proposal is dropped. Unless the caller
+//!   takes all decisions, those that are handed out and still pending have at most [`HANDED_OUT_MAX`] bytes, or there
+//!   is only one of them.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

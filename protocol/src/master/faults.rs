@@ -1,22 +1,25 @@
-//! Faults: the failures of each work at each place since its last success there. `filter/blame` draws the conclusions.
+//! Faults: for each work and place, the failures since the last success there. `filter/blame` acts on them.
 //!
-//! A place fails at once where a program is missing, a disk is full or a GPU is broken. So it is always free, and would
-//! draw most tasks and their retries.
+//! A **work** is a group of similar tasks, and a **place** is a worker or one of its GPUs. Where a program is missing,
+//! a disk is full or a GPU is broken, attempts fail immediately. Such a place is always free, so without these records
+//! it would attract most tasks and their retries.
 //!
-//! The master keeps this in memory. The next one recalls the setbacks of live tasks, and the reports in the offers.
+//! The master keeps faults in memory only. The next master rebuilds them from the failure histories of unfinished tasks
+//! and from the reports in the workers' offers.
 //!
 //! # Invariants
 //!
 //! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10).
-//! * A place is failing only after its work has succeeded elsewhere (M11).
-//! * A success there, or a new session of the worker, ends a fault. Otherwise it stays while one of its tasks lives.
+//! * A place counts as failing only after the same work has succeeded elsewhere (M11).
+//! * A success at the place, or a new session of the worker, ends a fault. Otherwise the fault remains as long as one
+//!   of its tasks is unfinished.
 
 mod learning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::state::{Failing, FailingScope, GpuSet, LiveTask, Need, Site};
+use crate::state::{Failing, FailingScope, GpuSet, LiveTask, Requirements, Site};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
 /// The faults of all works.
@@ -83,13 +86,13 @@ pub(super) struct Fault {
 
 impl Faults {
     /// Returns the faults of a task's work. There are almost never any.
-    pub(super) fn of(&self, need: &Need) -> Option<&WorkFaults> {
-        self.find(need).map(|(_, faults)| faults)
+    pub(super) fn of(&self, requirements: &Requirements) -> Option<&WorkFaults> {
+        self.find(requirements).map(|(_, faults)| faults)
     }
 
-    /// Returns the work of a task if it has faults. Like tasks with equal results have the same choice of workers.
-    pub(super) fn blamed(&self, need: &Need) -> Option<&Work> {
-        self.find(need).map(|(work, _)| work)
+    /// Returns the work of a task if it has faults. Similar tasks with equal results can share a worker search.
+    pub(super) fn blamed(&self, requirements: &Requirements) -> Option<&Work> {
+        self.find(requirements).map(|(work, _)| work)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -134,13 +137,13 @@ impl Faults {
     /// Records a grant of a task that has failed at the sites `before`. If it is a probe, the next one waits longer.
     pub(super) fn on_placed(
         &mut self,
-        need: &Need,
+        requirements: &Requirements,
         task: Option<TaskId>,
         site: Site,
         before: &[Site],
         now: ClusterTime,
     ) {
-        let Some(faults) = self.find_mut(|| key_of(need)) else { return };
+        let Some(faults) = self.find_mut(|| key_of(requirements)) else { return };
         faults.running.insert(site, task);
         for place in site.places() {
             if let Some(fault) = faults.places.get_mut(&place)
@@ -200,8 +203,8 @@ impl Faults {
         self.by_work.binary_search_by(|(work, _)| work.key().cmp(&key))
     }
 
-    fn find(&self, need: &Need) -> Option<&(Work, WorkFaults)> {
-        self.search(key_of(need)).ok().map(|index| &self.by_work[index])
+    fn find(&self, requirements: &Requirements) -> Option<&(Work, WorkFaults)> {
+        self.search(key_of(requirements)).ok().map(|index| &self.by_work[index])
     }
 
     fn find_mut<'a>(&mut self, key: impl FnOnce() -> WorkKey<'a>) -> Option<&mut WorkFaults> {
@@ -286,8 +289,8 @@ fn key<'a>(kind: &'a str, job: Option<JobId>, tenant: &'a str) -> WorkKey<'a> {
     (kind, job, if job.is_some() { "" } else { tenant })
 }
 
-fn key_of(need: &Need) -> WorkKey<'_> {
-    key(&need.kind, need.job, &need.tenant)
+fn key_of(requirements: &Requirements) -> WorkKey<'_> {
+    key(&requirements.kind, requirements.job, &requirements.tenant)
 }
 
 fn key_of_task(task: &LiveTask) -> WorkKey<'_> {

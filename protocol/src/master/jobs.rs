@@ -1,7 +1,7 @@
-//! The master's view of how many further members of each job may start.
+//! The master's count of how many more members of each job may start.
 //!
-//! The log refuses a grant beyond the limit of a job (J4). The master counts its decisions in flight only to make no
-//! such grant, so a wrong count costs time and breaks no promise.
+//! The replicated state rejects a grant beyond the limit of a job (J4). The master counts its decisions in flight only
+//! to avoid proposing such a grant, so a wrong count costs time but breaks no guarantee.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,8 @@
 //! | finishing | no | no |
 //! | stopping | no | yes |
 //!
+//! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with earmarks.
+//!
 //! # Invariants
 //!
 //! * The sums follow from the entries. Only [`Sums::add`] and [`Sums::subtract`] change them.
@@ -14,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::order::ShareChange;
-use crate::state::{Depth, GpuSet, LiveTask, Need, Resources, Ticket};
+use crate::state::{Depth, GpuSet, LiveTask, Requirements, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
 
@@ -62,7 +64,7 @@ pub(super) struct Holding {
     pub(super) task: Option<TaskId>,
     /// The kind, tenant, job, depth and resources. Only the resources are known of an attempt that began to stop under
     /// an earlier master.
-    pub(super) need: Need,
+    pub(super) requirements: Requirements,
     /// The GPUs that its grant names.
     pub(super) gpus: GpuSet,
     /// The time of the grant, or of its proposal.
@@ -189,39 +191,40 @@ impl Sums {
     fn add(&mut self, holding: &Holding) {
         self.note(holding, true);
         self.stages[holding.stage as usize] += 1;
-        self.slots.0[holding.need.depth.index()] += usize::from(holding.takes_slot());
+        self.slots.0[holding.requirements.depth.index()] += usize::from(holding.takes_slot());
         if holding.has_resources() {
-            self.resources += &holding.need.resources;
+            self.resources += &holding.requirements.resources;
         }
     }
 
     fn subtract(&mut self, holding: &Holding) {
         self.note(holding, false);
         self.stages[holding.stage as usize] -= 1;
-        self.slots.0[holding.need.depth.index()] -= usize::from(holding.takes_slot());
+        self.slots.0[holding.requirements.depth.index()] -= usize::from(holding.takes_slot());
         if holding.has_resources() {
-            self.resources -= &holding.need.resources;
+            self.resources -= &holding.requirements.resources;
         }
     }
 }
 
 impl Holding {
     /// Returns an entry whose time limit is not known.
-    pub(super) fn new(stage: Stage, task: Option<TaskId>, need: Need, since: ClusterTime) -> Self {
-        Self { stage, task, need, gpus: GpuSet::NONE, since, limit: None }
+    pub(super) fn new(stage: Stage, task: Option<TaskId>, requirements: Requirements, since: ClusterTime) -> Self {
+        Self { stage, task, requirements, gpus: GpuSet::NONE, since, limit: None }
     }
 
-    /// Returns the entry of a grant. That of a first attempt is made from its reservation, which has the same need.
+    /// Returns the entry of a grant. For a first attempt, it is made from the entry of the grant in flight, which has
+    /// the same requirements.
     pub(super) fn running(task: &LiveTask, since: ClusterTime, reserved: Option<Box<Self>>) -> Box<Self> {
         let mut holding = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
-            let need = Need::of(&task.spec).with_options(&task.options);
-            Box::new(Self::new(Stage::Running, Some(task.id), need, since))
+            let requirements = Requirements::of(&task.spec).with_options(&task.options);
+            Box::new(Self::new(Stage::Running, Some(task.id), requirements, since))
         });
         (holding.stage, holding.since) = (Stage::Running, since);
         holding.gpus = task.options.gpus_of(task.attempts);
         holding.limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
         // Only the depth can change while a grant is in flight.
-        holding.need.depth = task.options.depth();
+        holding.requirements.depth = task.options.depth();
         holding
     }
 
@@ -234,11 +237,11 @@ impl Holding {
     }
 
     pub(super) fn has_resources(&self) -> bool {
-        self.stage != Stage::Finishing && !self.need.resources.is_empty()
+        self.stage != Stage::Finishing && !self.requirements.resources.is_empty()
     }
 
     pub(super) fn is_member_of(&self, job: JobId) -> bool {
-        self.need.job == Some(job)
+        self.requirements.job == Some(job)
     }
 
     /// Returns the end of the time limit, counted from the grant.
@@ -247,7 +250,7 @@ impl Holding {
     }
 
     pub(super) fn blocker(&self) -> Option<Blocker> {
-        Some(Blocker { ends_by: self.ends_by(), ..Blocker::new(self.task?, self.need.kind.clone()) })
+        Some(Blocker { ends_by: self.ends_by(), ..Blocker::new(self.task?, self.requirements.kind.clone()) })
     }
 }
 
@@ -257,9 +260,12 @@ mod tests {
 
     #[test]
     fn the_sums_follow_the_stage_of_an_attempt() {
-        let need = Need { resources: Resources::from_iter([("gpus", 2)]), ..Need::default() };
+        let requirements = Requirements { resources: Resources::from_iter([("gpus", 2)]), ..Requirements::default() };
         let (mut ledger, fence) = (Ledger::default(), Fence(1));
-        ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Running, Some(TaskId(1)), need, ClusterTime(0)));
+        ledger.insert(
+            Holder::Attempt(fence),
+            Holding::new(Stage::Running, Some(TaskId(1)), requirements, ClusterTime(0)),
+        );
         for (stage, sums) in [(Stage::Running, (1, 1, 2)), (Stage::Finishing, (1, 0, 0)), (Stage::Stopping, (0, 0, 2))]
         {
             ledger.advance(fence, stage);

@@ -1,22 +1,23 @@
-//! All tasks that have not ended, with their stages: waiting, ready, reserved for a worker, or granted to one.
+//! All unfinished tasks, with their stages: waiting, ready, reserved for a worker (the grant is in flight), or granted.
 //!
-//! Most of them can be tasks that wait for their first attempt. These stay in the queues of the replicated state, of
-//! which this module has a copy. The copy is replaced after each entry, which costs nothing.
+//! Most of them may be waiting for their first attempt. These tasks stay in the queues of the replicated state, of
+//! which this module has a copy. The copy shares its memory with the original, so replacing it after each entry costs
+//! nothing.
 //!
-//! A new master reads the pending tasks that have had an attempt piece by piece. So it works at once, however many
-//! there are.
+//! A new master reads the pending tasks that have had an attempt in batches. So it can start to work immediately,
+//! however many there are.
 //!
 //! # Invariants
 //!
-//! * A task is in `items` when it is granted for the first time, until it ends. Before that, it is in `fresh`. If an
-//!   earlier master granted it, it may be in `unread` first.
-//! * `ready` contains exactly the ready tasks, by demand. `waiting` contains exactly the waiting tasks.
-//! * Tasks of one demand are taken by priority, then by age.
-//! * There are at most [`QUEUES_MAX`] demands that differ only in the setbacks of their tasks, so a placement never
-//!   visits all tasks.
+//! * A task is in `items` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier master
+//!   granted it, it may be in `unread` first.
+//! * `ready` contains exactly the ready tasks, by task class. `waiting` contains exactly the waiting tasks.
+//! * Tasks of one class are taken by priority, then by age.
+//! * At most [`QUEUES_MAX`] classes differ only in the failure history of their tasks, so a placement never visits all
+//!   tasks.
 
-mod demand;
 mod search;
+mod task_class;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,13 +26,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::demand::{Care, rank};
-pub(super) use self::demand::{Demand, Rank, SETTLED, TIMEOUT, Wish, is_suspect, trial};
+use self::task_class::{Avoidance, rank};
+pub(super) use self::task_class::{SETTLED, TIMEOUT, TaskClass, TaskClassRef, TaskRank, is_suspect, trial};
 use super::faults::Faults;
 use super::jobs::{JobRoom, MembersInFlight};
 use super::resources::WaitingTask;
 use super::shortcuts::Shortcut;
-use crate::state::{Assigned, Depth, LiveTask, Need, Pauses, ReturnedTasks, Setbacks, WaitingTasks};
+use crate::state::{Assigned, Depth, FailureHistory, LiveTask, Pauses, Requirements, ReturnedTasks, WaitingTasks};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
 
@@ -39,12 +40,12 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LiveTasks {
     items: BTreeMap<TaskId, Box<Item>>,
-    ready: BTreeMap<Demand, BTreeSet<Rank>>,
-    /// The demands of the ready hooks.
-    hooks: BTreeSet<Demand>,
+    ready: BTreeMap<TaskClass, BTreeSet<TaskRank>>,
+    /// The task classes of the ready hooks.
+    hooks: BTreeSet<TaskClass>,
     waiting: BTreeSet<(ClusterTime, TaskId)>,
     /// Ready tasks that wait for a preferred worker, by the time at which that wait ends.
-    choosy: BTreeSet<(ClusterTime, TaskId)>,
+    avoidance_ends: BTreeSet<(ClusterTime, TaskId)>,
     /// All tasks for which [`is_suspect`] returns true.
     suspects: BTreeSet<TaskId>,
     /// Tasks without an attempt.
@@ -85,7 +86,7 @@ pub(super) enum Stage {
     /// Pending, but not before this time.
     Waiting(ClusterTime),
     /// Pending. Any suitable worker may get the task.
-    Ready(Care),
+    Ready(Avoidance),
     /// A grant to this node is in flight through the log.
     Reserved(NodeId),
     /// Granted.
@@ -144,37 +145,38 @@ impl LiveTasks {
         self.had_tenants || self.fresh.has_tenants()
     }
 
-    /// Returns the [time limit](Need::time_limit) of a ready task.
-    pub(super) fn time_limit(&self, id: TaskId, priority: i32, need: &Need) -> Option<Duration> {
+    /// Returns the [time limit](Requirements::time_limit) of a ready task.
+    pub(super) fn time_limit(&self, id: TaskId, priority: i32, requirements: &Requirements) -> Option<Duration> {
         if !self.has_time_limits() {
             return None;
         }
         match self.items.get(&id) {
-            Some(item) => need.time_limit(&item.task.spec),
-            None => self.fresh.queue(need)?.time_limit((Reverse(priority), id)),
+            Some(item) => requirements.time_limit(&item.task.spec),
+            None => self.fresh.queue(requirements)?.time_limit((Reverse(priority), id)),
         }
     }
 
     /// Returns true if a task is still ready, and its kind is not paused.
     pub(super) fn is_ready(&self, task: &WaitingTask) -> bool {
-        self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.need.kind)
+        self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
     /// Returns true if a task is ready, or lacks its permits only because no worker can run it now.
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
-        (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.need.kind)
+        (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    fn is_queued(&self, &WaitingTask { id, priority, ref need }: &WaitingTask) -> bool {
+    fn is_queued(&self, &WaitingTask { id, priority, ref requirements }: &WaitingTask) -> bool {
         match self.items.get(&id) {
             Some(item) => matches!(item.stage, Stage::Ready(_)),
-            None => self.fresh.queue(need).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
+            None => self.fresh.queue(requirements).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
         }
     }
 
-    /// Returns the first task of each need with resources that lacks its permits because no worker can run it now.
+    /// Returns the first task of each set of requirements with resources, if it lacks its permits because no worker can
+    /// run it now.
     pub(super) fn blocked(&self) -> impl Iterator<Item = WaitingTask> {
-        self.fresh.blocked().map(|((Reverse(priority), id), need)| WaitingTask { id, priority, need })
+        self.fresh.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask { id, priority, requirements })
     }
 
     /// Returns the orders to start no attempts.
@@ -225,13 +227,13 @@ impl LiveTasks {
     /// Adds a task in the stage that its record shows.
     pub(super) fn insert(&mut self, task: LiveTask, now: ClusterTime) {
         let (id, not_before) = (task.id, task.not_before);
-        if task.setbacks.as_deref().is_some_and(is_suspect) {
+        if task.failure_history.as_deref().is_some_and(is_suspect) {
             self.suspects.insert(id);
         }
         if let Some(grant) = task.assigned {
             self.items.insert(id, Box::new(Item { task, stage: Stage::Granted(grant, DispatchState::Earlier) }));
         } else {
-            self.items.insert(id, Box::new(Item { task, stage: Stage::Ready(Care::Nothing) }));
+            self.items.insert(id, Box::new(Item { task, stage: Stage::Ready(Avoidance::Off) }));
             self.queue(id, not_before, now);
         }
     }
@@ -262,7 +264,7 @@ impl LiveTasks {
         }
     }
 
-    /// Makes a task ready again after its reservation was cancelled, but not before this time.
+    /// Makes a task ready again after its grant in flight was cancelled, but not before this time.
     pub(super) fn put_back(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         if self.items.contains_key(&id) {
             return self.queue(id, not_before, now);
@@ -301,7 +303,7 @@ impl LiveTasks {
     pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         self.unqueue(id);
         let Some(item) = self.items.get_mut(&id) else { return };
-        let lost_at = item.task.setbacks.as_ref().and_then(|setbacks| setbacks.lost_at);
+        let lost_at = item.task.failure_history.as_ref().and_then(|failure_history| failure_history.lost_at);
         let not_before = lost_at.map_or(not_before, |lost_at| not_before.max(lost_at + self.loss_pause));
         item.task.not_before = not_before;
         // The next grant brings the input again. Until then, only the record needs it.
@@ -313,23 +315,23 @@ impl LiveTasks {
             self.waiting.insert((not_before, id));
             return;
         }
-        let mut care = Care::of(item.task.setbacks.as_deref(), not_before, now);
-        let mut demand = Demand::of(&item.task, care);
-        if care != Care::Nothing && self.ready.len() >= QUEUES_MAX && !self.ready.contains_key(&demand) {
-            care = Care::Nothing;
-            demand = Demand::of(&item.task, care);
+        let mut avoidance = Avoidance::of(item.task.failure_history.as_deref(), not_before, now);
+        let mut class = TaskClass::of(&item.task, avoidance);
+        if avoidance != Avoidance::Off && self.ready.len() >= QUEUES_MAX && !self.ready.contains_key(&class) {
+            avoidance = Avoidance::Off;
+            class = TaskClass::of(&item.task, avoidance);
         }
-        if let Care::Choosy(until) | Care::Alone(until) = care {
-            self.choosy.insert((until, id));
+        if let Avoidance::Required(until) | Avoidance::Isolated(until) = avoidance {
+            self.avoidance_ends.insert((until, id));
         }
-        item.stage = Stage::Ready(care);
-        self.had_resources |= !demand.need.resources.is_empty();
-        self.had_time_limits |= demand.need.time_limit(&item.task.spec).is_some();
-        self.had_tenants |= !demand.need.tenant.is_empty();
-        if demand.need.depth == Depth::HOOK {
-            self.hooks.insert(demand.clone());
+        item.stage = Stage::Ready(avoidance);
+        self.had_resources |= !class.requirements.resources.is_empty();
+        self.had_time_limits |= class.requirements.time_limit(&item.task.spec).is_some();
+        self.had_tenants |= !class.requirements.tenant.is_empty();
+        if class.requirements.depth == Depth::HOOK {
+            self.hooks.insert(class.clone());
         }
-        self.ready.entry(demand).or_default().insert(rank(&item.task, care));
+        self.ready.entry(class).or_default().insert(rank(&item.task, avoidance));
     }
 
     /// Takes over the new priority of a task that has had an attempt. Its stage stays.
@@ -339,25 +341,25 @@ impl LiveTasks {
             return self.insert(task, now);
         }
         let Some(item) = self.items.get_mut(&task.id) else { return };
-        if let Stage::Ready(care) = item.stage
-            && let Some(ranks) = self.ready.get_mut(&Demand::of(&item.task, care))
+        if let Stage::Ready(avoidance) = item.stage
+            && let Some(ranks) = self.ready.get_mut(&TaskClass::of(&item.task, avoidance))
         {
-            let old @ (_, ran_ms, id) = rank(&item.task, care);
+            let old @ (_, ran_ms, id) = rank(&item.task, avoidance);
             ranks.remove(&old);
             ranks.insert((Reverse(task.spec.priority), ran_ms, id));
         }
         Arc::make_mut(&mut item.task.spec).priority = task.spec.priority;
     }
 
-    /// Records the setbacks of a task.
-    pub(super) fn note_setbacks(&mut self, id: TaskId, setbacks: Option<Box<Setbacks>>) {
+    /// Records the failure history of a task.
+    pub(super) fn note_failure_history(&mut self, id: TaskId, failure_history: Option<Box<FailureHistory>>) {
         if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, Stage::Ready(_))) {
-            if setbacks.as_deref().is_some_and(is_suspect) {
+            if failure_history.as_deref().is_some_and(is_suspect) {
                 self.suspects.insert(id);
             } else {
                 self.suspects.remove(&id);
             }
-            item.task.setbacks = setbacks;
+            item.task.failure_history = failure_history;
         }
     }
 
@@ -376,7 +378,7 @@ impl LiveTasks {
             self.put_back(id, time, now);
             has_woken = true;
         }
-        while let Some(&(until, id)) = self.choosy.first()
+        while let Some(&(until, id)) = self.avoidance_ends.first()
             && until <= now
         {
             let since = self.items.get(&id).map_or(until, |item| item.task.not_before);
@@ -390,7 +392,7 @@ impl LiveTasks {
     pub(super) fn next_wake(&self) -> ClusterTime {
         let first =
             |times: &BTreeSet<(ClusterTime, TaskId)>| times.first().map_or(ClusterTime::NEVER, |&(time, _)| time);
-        first(&self.waiting).min(first(&self.choosy))
+        first(&self.waiting).min(first(&self.avoidance_ends))
     }
 
     /// Returns a task, if it has had an attempt and has not ended.
@@ -398,30 +400,37 @@ impl LiveTasks {
         self.items.get(&id).map(Box::as_ref)
     }
 
-    /// Returns the demand that a pending task has, or will have when it becomes ready.
-    pub(super) fn demand_of(&self, task: &LiveTask, now: ClusterTime) -> Demand {
-        let care = self.care(task.id, now).unwrap_or_else(|| Care::of(task.setbacks.as_deref(), now, now));
-        Demand::of(task, care)
+    /// Returns the task class that a pending task has, or will have when it becomes ready.
+    pub(super) fn class_of(&self, task: &LiveTask, now: ClusterTime) -> TaskClass {
+        let avoidance =
+            self.avoidance(task.id, now).unwrap_or_else(|| Avoidance::of(task.failure_history.as_deref(), now, now));
+        TaskClass::of(task, avoidance)
     }
 
-    /// Returns the wish of a ready task with this need.
-    pub(super) fn wish_of<'a>(&'a self, id: TaskId, need: &'a Need) -> Wish<'a> {
-        let Some(Item { task, stage: Stage::Ready(care) }) = self.item(id) else { return Wish::plain(need) };
-        self.ready.get_key_value(&Demand::of(task, *care)).map_or(Wish::plain(need), |(demand, _)| demand.wish())
+    /// Returns the task class of a ready task with these requirements.
+    pub(super) fn class_ref_of<'a>(&'a self, id: TaskId, requirements: &'a Requirements) -> TaskClassRef<'a> {
+        let Some(Item { task, stage: Stage::Ready(avoidance) }) = self.item(id) else {
+            return TaskClassRef::plain(requirements);
+        };
+        self.ready
+            .get_key_value(&TaskClass::of(task, *avoidance))
+            .map_or(TaskClassRef::plain(requirements), |(class, _)| class.to_ref())
     }
 
     /// Returns the time until which a task waits for a better worker, if that is known.
     pub(super) fn patient_until(&self, id: TaskId, now: ClusterTime) -> Option<ClusterTime> {
-        match self.care(id, now)? {
-            Care::Choosy(until) | Care::Alone(until) => Some(until),
-            Care::Nothing | Care::Hasty => None,
+        match self.avoidance(id, now)? {
+            Avoidance::Required(until) | Avoidance::Isolated(until) => Some(until),
+            Avoidance::Off | Avoidance::Preferred => None,
         }
     }
 
-    fn care(&self, id: TaskId, now: ClusterTime) -> Option<Care> {
+    fn avoidance(&self, id: TaskId, now: ClusterTime) -> Option<Avoidance> {
         match self.item(id)? {
-            Item { stage: Stage::Ready(care), .. } => Some(*care),
-            Item { task, .. } => self.due_at(id).map(|due| Care::of(task.setbacks.as_deref(), due, due.max(now))),
+            Item { stage: Stage::Ready(avoidance), .. } => Some(*avoidance),
+            Item { task, .. } => {
+                self.due_at(id).map(|due| Avoidance::of(task.failure_history.as_deref(), due, due.max(now)))
+            }
         }
     }
 
@@ -456,16 +465,16 @@ impl LiveTasks {
             Stage::Waiting(time) => {
                 self.waiting.remove(&(time, id));
             }
-            Stage::Ready(care) => {
-                if let Care::Choosy(until) | Care::Alone(until) = care {
-                    self.choosy.remove(&(until, id));
+            Stage::Ready(avoidance) => {
+                if let Avoidance::Required(until) | Avoidance::Isolated(until) = avoidance {
+                    self.avoidance_ends.remove(&(until, id));
                 }
-                let demand = Demand::of(&item.task, care);
-                if let Some(ranks) = self.ready.get_mut(&demand) {
-                    ranks.remove(&rank(&item.task, care));
+                let class = TaskClass::of(&item.task, avoidance);
+                if let Some(ranks) = self.ready.get_mut(&class) {
+                    ranks.remove(&rank(&item.task, avoidance));
                     if ranks.is_empty() {
-                        self.ready.remove(&demand);
-                        self.hooks.remove(&demand);
+                        self.ready.remove(&class);
+                        self.hooks.remove(&class);
                     }
                 }
             }
@@ -477,5 +486,5 @@ impl LiveTasks {
 /// The number of tasks that a new master reads at a time. It takes a few milliseconds.
 pub(super) const READ_MAX: usize = 1_000;
 
-/// The number of demands from which on the setbacks of further tasks are ignored.
+/// The number of task classes at which the master begins to ignore the failure history of further tasks.
 const QUEUES_MAX: usize = 256;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::adoption::Adoption;
-use super::candidates::Ground;
+use super::candidates::ClusterView;
 use super::clock::Clock;
 use super::decisions::{Decisions, UNDER_WAY_MAX};
 use super::faults::Faults;
@@ -234,13 +234,14 @@ impl Master {
         if now >= self.hold_until {
             let time = self.clock.time(now);
             self.workers.refresh(time);
-            let placements = placement::place_incoming(self.ground(time), &incoming);
+            let placements = placement::place_incoming(self.cluster_view(time), &incoming);
             commands.reserve(placements.len());
             for (index, node, session) in placements {
-                let (ticket, need) = (incoming[index].ticket, std::mem::take(&mut incoming[index].need));
-                self.faults.on_placed(&need, None, node.into(), &[], time);
+                let (ticket, requirements) =
+                    (incoming[index].ticket, std::mem::take(&mut incoming[index].requirements));
+                self.faults.on_placed(&requirements, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);
-                let holding = Holding::new(Stage::Expected, None, need, time);
+                let holding = Holding::new(Stage::Expected, None, requirements, time);
                 self.workers.entry(node).or_default().ledger.insert(Holder::Ticket(ticket), holding);
                 commands.push(Command::Master(MasterCommand::AssignSubmitted { ticket, session }));
             }
@@ -333,10 +334,10 @@ impl Master {
                 self.on_assigned(*task, effects);
                 self.has_news |= self.had_no_room;
             }
-            ClusterChange::Pending { attempt, fence, not_before, setbacks } => {
+            ClusterChange::Pending { attempt, fence, not_before, failure_history } => {
                 self.learn_timeout(attempt.task, fence, self.clock.time(now));
                 self.end_grant(attempt.task, effects);
-                self.live_tasks.note_setbacks(attempt.task, setbacks);
+                self.live_tasks.note_failure_history(attempt.task, failure_history);
                 self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
                 self.has_news = true;
             }
@@ -351,7 +352,7 @@ impl Master {
                 self.workers.set_lacks_permits(task.id, false);
                 let time = self.clock.time(now);
                 // A suspect waits for a worker where nothing else begins, however long it has waited for its permits.
-                if task.setbacks.as_deref().is_some_and(is_suspect) {
+                if task.failure_history.as_deref().is_some_and(is_suspect) {
                     task.not_before = time;
                 }
                 self.faults.recall(&task, time);
@@ -528,8 +529,8 @@ impl Master {
             self.workers.index_tenants();
         }
         let limit = self.room_for_grants(time);
-        for placement in placement::place_earmarked(self.ground(time), limit) {
-            self.turns.take(&placement.need.tenant);
+        for placement in placement::place_earmarked(self.cluster_view(time), limit) {
+            self.turns.take(&placement.requirements.tenant);
             self.reserve(placement, time, commands);
         }
         self.place_hooks(HookSlot::Next, time, commands);
@@ -537,7 +538,7 @@ impl Master {
         // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
         self.has_news &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
-        let Plan { placements, earmarks, .. } = placement::place(self.ground(time), &mut turns, limit);
+        let Plan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
         self.turns = turns;
         self.had_no_room = placements.len() == limit;
         earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
@@ -551,7 +552,7 @@ impl Master {
         if self.live_tasks.has_hooks() {
             self.workers.index_extra_slots();
             let limit = self.room_for_grants(time);
-            let placements = hooks::place(self.ground(time), slot, limit);
+            let placements = hooks::place(self.cluster_view(time), slot, limit);
             self.had_no_room |= placements.len() == limit;
             placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         }
@@ -568,14 +569,14 @@ impl Master {
         let Placement { node: worker, session, gpus, .. } = placement;
         let item = self.live_tasks.item(placement.task);
         let (attempts, before) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
-        self.faults.on_placed(&placement.need, Some(placement.task), Site { worker, gpus }, before, time);
+        self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, before, time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
         self.live_tasks.reserve(placement.task, placement.node);
-        self.live_tasks.members.starting.extend(placement.need.job.map(|job| (placement.task, job)));
+        self.live_tasks.members.starting.extend(placement.requirements.job.map(|job| (placement.task, job)));
         self.has_news |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
-        worker.count_grant(&placement.need);
-        let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.need, time);
+        worker.count_grant(&placement.requirements);
+        let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.requirements, time);
         worker
             .ledger
             .insert(Holder::Reserved(placement.task), Holding { gpus, limit: placement.time_limit, ..holding });
@@ -585,8 +586,14 @@ impl Master {
         }));
     }
 
-    pub(super) fn ground(&self, time: ClusterTime) -> Ground<'_> {
-        Ground { live_tasks: &self.live_tasks, workers: &self.workers, faults: &self.faults, own: self.node, now: time }
+    pub(super) fn cluster_view(&self, time: ClusterTime) -> ClusterView<'_> {
+        ClusterView {
+            live_tasks: &self.live_tasks,
+            workers: &self.workers,
+            faults: &self.faults,
+            own: self.node,
+            now: time,
+        }
     }
 
     fn keep_up(&mut self, now: Nanos, effects: &mut Effects) {

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::state::compat::PackedOptions;
-use crate::state::{ClusterChange, Delivery, MasterView, Need, Refused, Ticket, WaitingTasks};
+use crate::state::{ClusterChange, Delivery, MasterView, PackedOptions, Refused, Requirements, Ticket, WaitingTasks};
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, SessionId, TaskId};
 use crate::waits::PendingTask;
 use crate::worker::{FromOutside, ToMaster};
@@ -145,8 +144,8 @@ impl Input {
 pub struct IncomingTask {
     /// Identifies the task until it has an id.
     pub ticket: Ticket,
-    /// Its needs.
-    pub need: Need,
+    /// Its requirements.
+    pub requirements: Requirements,
     /// The priority; higher is granted first.
     pub priority: i32,
 }

@@ -1,25 +1,56 @@
-//! The master: it grants task attempts to workers, and takes back the attempts that are lost.
+//! The master: the scheduler, which grants task attempts to workers and takes back the attempts that are lost.
 //!
-//! 1. The master exists only while its node leads. It begins with a copy of the state when the first entry of the epoch
-//!    is applied.
-//! 2. It proposes every decision to the log, with all preconditions. The decision counts when its entry is applied.
-//! 3. It follows the changes by later entries, and is dropped when leadership ends (F7).
+//! # The path of one task
 //!
-//! The log checks every decision. So the master needs no clock and no lease for safety, and an old decision does no
-//! harm.
+//! Suppose that a client submits a task of the kind `train` (its task type) that asks for 4 CPUs.
+//!
+//! 1. **Queue** (`live_tasks`). Once the submission is applied and nothing holds the task back, it is *ready*. It waits
+//!    in the queue of its *task class*: the tasks that have the same requirements (kind, labels, resources and a few
+//!    more) and avoid the same workers.
+//! 2. **Order** (`order`). At the end of a step in which something has changed, the master runs a *placement*
+//!    (`placement`), one pass over the ready tasks. It takes the highest priority first. Among equal priorities it
+//!    takes the tenant with the smallest share of the cluster, and then the oldest task.
+//! 3. **Filter** (`filter`). An index (`offer_index`) suggests workers, and the filter accepts or rejects each one. For
+//!    our task, a worker needs a handler for `train`, a free slot, and 4 free CPUs that are not reserved for another
+//!    task. A rejection has a reason, which `explanation` reports to a user who asks why the task waits.
+//! 4. **Rank** (`candidates`). Among the accepted workers, the master prefers those on which the task and similar tasks
+//!    have not failed. A task with resources then goes to the worker that it fits most tightly, and any other task to
+//!    the least loaded worker.
+//! 5. **Reservation** (`resources`). If no worker has 4 free CPUs, the task stays in its queue, and the placement
+//!    continues with the next class. Smaller tasks could now take every CPU as soon as it is free. So when one of them
+//!    is about to overtake our task, the master instead reserves that worker's CPUs for it until 4 are free. Such a
+//!    reservation is called an *earmark*.
+//! 6. **Grant** (`decisions`, `ledger`). The master counts the slot and the CPUs as taken, and proposes the grant to
+//!    the log. Applying the entry checks the grant again, and gives the attempt its fencing token.
+//! 7. **Dispatch** (`attempts`). The master sends the attempt to the worker. The result frees the slot and the CPUs. If
+//!    the attempt fails or is lost and the task may be retried, the task returns to step 1 with a *failure history*,
+//!    which steers it away from that worker.
+//!
+//! `shortcuts` describes three ways in which a task can save the time of one commit on this path.
+//!
+//! # The life of a master
+//!
+//! 1. The master exists only while its node is the leader. It starts with a copy of the state when the first entry of
+//!    the epoch is applied.
+//! 2. It proposes every decision to the log, together with all preconditions. A decision takes effect when its entry is
+//!    applied.
+//! 3. It follows the changes that later entries make, and is dropped when leadership ends (F7).
+//!
+//! Because the replicated state checks every decision, the master needs neither a clock nor a lease for safety, and an
+//! outdated decision does no harm.
 //!
 //! # Invariants
 //!
 //! * An attempt is dispatched only after its grant was applied.
 //! * Inputs of another epoch change nothing.
-//! * A broken link takes no attempt from a worker that may have heard of it. Evidence of death takes back at-least-once
-//!   attempts at once. At-most-once attempts end only with the session, or if they certainly never started (D5, F8).
-//! * The number of pending decisions is bounded. Further ones are made again later.
+//! * A broken link never takes an attempt from a worker that may have received it. Evidence that the worker has died
+//!   takes back its at-least-once attempts immediately. At-most-once attempts end only with the session, or if they
+//!   certainly never started (D5, F8).
+//! * The number of pending decisions is bounded. A decision that does not fit is made again later.
 
 mod adoption;
 mod attempts;
 mod candidates;
-mod choices;
 mod clock;
 mod decisions;
 mod explanation;
@@ -42,6 +73,7 @@ mod stops;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod worker_searches;
 mod worker_state;
 mod worker_table;
 

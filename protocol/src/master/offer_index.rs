@@ -1,19 +1,22 @@
 //! The index of the workers that may get tasks, by kind, label, load and spare resources.
 //!
+//! A worker's **offer** lists its kinds, labels, slots and resources. The index has a **group** of workers for each
+//! kind and each label, so a placement can start with the smallest group that a task's requirements name.
+//!
 //! # Invariants
 //!
 //! * A worker is in the group of each of its kinds and labels. No group is empty.
-//! * A group that contains all workers has only its members. The group of all workers stands in for it, so in a fleet
-//!   of like workers, a change of the load touches few groups.
-//! * A change of a worker costs one search in each of its groups. Only the first worker that such a group lacks costs
-//!   more: a copy of the group of all workers.
+//! * A group that contains all workers stores only its members, and the group of all workers is searched in its place.
+//!   In a fleet of identical workers, a change of load therefore touches few groups.
+//! * A change of a worker costs one lookup in each of its groups. The exception is the first worker that does not
+//!   belong to such a complete group: the group then needs a copy of the group of all workers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::filter::Depths;
 use super::order::Amounts;
 use super::resources::SizeIndex;
-use crate::state::{Need, Resources, WorkerOffer};
+use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::NodeId;
 
 /// The workers that may get tasks, with or without room.
@@ -49,7 +52,7 @@ type Groups = BTreeMap<String, Group>;
 pub(super) struct Group {
     members: BTreeSet<NodeId>,
     /// The workers with room, the least loaded one first.
-    pub(super) free: BTreeSet<Standing>,
+    pub(super) free: BTreeSet<LoadRank>,
     /// Those of them with spare resources.
     pub(super) spare: SizeIndex,
 }
@@ -58,14 +61,14 @@ pub(super) struct Group {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Listing {
     /// `None` if it has no room.
-    pub(super) standing: Option<Standing>,
+    pub(super) load_rank: Option<LoadRank>,
     /// Its spare resources, if it has room and has any.
     pub(super) spare: Option<Resources>,
 }
 
 /// The position of a worker among those with room. The least one gets the next task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Standing {
+pub(super) struct LoadRank {
     /// True if its slots are taken, and it would only prefetch the task (D44).
     pub(super) is_busy: bool,
     /// The depths for which it has no room. They come early, so that one search passes all workers with the same ones.
@@ -109,11 +112,15 @@ impl OfferIndex {
         self.listed.get(&node)?.1.spare.as_ref()
     }
 
-    /// Returns workers among which are all that have the spare resources for a need, the tightest fit first.
-    pub(super) fn with_spare<'a>(&'a self, need: &Need) -> Option<Box<dyn Iterator<Item = NodeId> + 'a>> {
-        Some(match need.resources.custom().next() {
+    /// Returns workers among which are all that have the spare resources for these requirements, the tightest fit
+    /// first.
+    pub(super) fn with_spare<'a>(
+        &'a self,
+        requirements: &Requirements,
+    ) -> Option<Box<dyn Iterator<Item = NodeId> + 'a>> {
+        Some(match requirements.resources.custom().next() {
             Some((name, amount)) => Box::new(self.custom.get(name)?.range((amount, NodeId(0))..).map(|it| it.1)),
-            None => Box::new(self.narrowest(need)?.spare.covering(&need.resources)),
+            None => Box::new(self.narrowest(requirements)?.spare.covering(&requirements.resources)),
         })
     }
 
@@ -131,18 +138,22 @@ impl OfferIndex {
         &self.groups.all
     }
 
-    /// Returns the smallest group that contains all workers that meet a need. `None` if there is certainly no such worker.
-    pub(super) fn narrowest(&self, need: &Need) -> Option<&Group> {
-        need.searched_labels().try_fold(self.with_kind(&need.kind)?, |narrowest, label| {
+    /// Returns the smallest group that contains all workers that meet these requirements. `None` if there is certainly
+    /// no such worker.
+    pub(super) fn narrowest(&self, requirements: &Requirements) -> Option<&Group> {
+        requirements.searched_labels().try_fold(self.with_kind(&requirements.kind)?, |narrowest, label| {
             Some(std::cmp::min_by_key(narrowest, self.with_label(label)?, |group| group.size()))
         })
     }
 
-    /// Returns the workers with room that have the kind and the first label of a need.
-    pub(super) fn free_with_beginning(&self, need: &Need) -> Option<impl Iterator<Item = NodeId> + use<'_>> {
-        let of_kind = self.with_kind(&need.kind)?;
-        let of_label = need.searched_labels().next().map_or(Some(of_kind), |label| self.with_label(label))?;
-        Some(of_kind.free.intersection(&of_label.free).map(|standing| standing.node))
+    /// Returns the workers with room that have the kind and the first label of these requirements.
+    pub(super) fn free_with_beginning(
+        &self,
+        requirements: &Requirements,
+    ) -> Option<impl Iterator<Item = NodeId> + use<'_>> {
+        let of_kind = self.with_kind(&requirements.kind)?;
+        let of_label = requirements.searched_labels().next().map_or(Some(of_kind), |label| self.with_label(label))?;
+        Some(of_kind.free.intersection(&of_label.free).map(|load_rank| load_rank.node))
     }
 
     fn with_kind(&self, kind: &str) -> Option<&Group> {
@@ -211,7 +222,7 @@ impl NamedGroups {
                 visit(group);
             }
         }
-        for (name, value) in Need::offered_labels(offer) {
+        for (name, value) in Requirements::offered_labels(offer) {
             if let Some(group) = self.labels.get_mut(name).and_then(|values| values.get_mut(value)) {
                 visit(group);
             }
@@ -223,7 +234,7 @@ impl NamedGroups {
         for kind in &offer.kinds {
             change_entry(&mut self.kinds, kind, &change);
         }
-        for (name, value) in Need::offered_labels(offer) {
+        for (name, value) in Requirements::offered_labels(offer) {
             change_entry(&mut self.labels, name, |values| change_entry(values, value, &change));
         }
     }
@@ -241,16 +252,16 @@ impl Group {
     }
 
     fn reorder(&mut self, node: NodeId, old: Option<&Listing>, new: Option<&Listing>) {
-        if let Some(standing) = old.and_then(|old| old.standing) {
-            self.free.remove(&standing);
+        if let Some(load_rank) = old.and_then(|old| old.load_rank) {
+            self.free.remove(&load_rank);
         }
-        self.free.extend(new.and_then(|new| new.standing));
+        self.free.extend(new.and_then(|new| new.load_rank));
         self.spare.reorder(node, spare_of(old), spare_of(new));
     }
 }
 
-impl Standing {
-    /// Returns the standing of a worker, if it has room.
+impl LoadRank {
+    /// Returns the load rank of a worker, if it has room.
     pub(super) fn new(
         node: NodeId,
         load: usize,
@@ -264,7 +275,7 @@ impl Standing {
         Some(Self { is_busy, closed, share, is_at_master, node })
     }
 
-    /// Returns the last possible standing with the same closed depths.
+    /// Returns the last possible load rank with the same closed depths.
     pub(super) fn last_alike(self) -> Self {
         Self { share: u64::MAX, is_at_master: true, node: NodeId(u64::MAX), ..self }
     }

@@ -1,13 +1,15 @@
-//! The offers of workers in the log: the master keeps them equal to the latest ones that it has heard.
+//! The workers' offers in the log. The master keeps each of them equal to the latest offer that the worker has sent.
 //!
-//! A change may find no room among the decisions, be refused, or be followed by an older one that was still in flight.
-//! So the master compares again at each report of a worker, and whenever the log has changed its session.
+//! An update may not fit among the pending decisions, may be rejected, or may be overwritten by an older update that
+//! was still in flight. So the master compares the two offers again at each report of the worker, and whenever the log
+//! changes the worker's session.
 //!
 //! # Invariants
 //!
-//! * While a worker reports, the log comes to hold the offer of its latest `Hello` (D21).
-//! * While a node reports, its time to live follows the size of the cluster. A shorter one is safe, because the deadline
-//!   of a session never falls, and the worker counts with the time to live of each single `Welcome`.
+//! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21).
+//! * As long as a node reports, the time to live of its session follows the size of the cluster. Shortening it is safe,
+//!   because the deadline of a session never moves back, and the worker uses the time to live of each individual
+//!   `Welcome`.
 
 use std::time::Duration;
 
@@ -39,7 +41,8 @@ impl Master {
         self.decide_opening(node, Opening { incarnation, offer, outside, sent, at });
     }
 
-    /// Corrects the offer and the time to live of a session. It opens no session, and revives none that is about to end.
+    /// Corrects the offer and the time to live of a session. It opens no session, and revives none that is about to
+    /// end.
     pub(super) fn correct_offer(&mut self, now: Nanos, node: NodeId) {
         let session = self.workers.get(&node).and_then(|worker| worker.present(self.clock.time(now)));
         let is_staying = session.is_some_and(|session| self.endings.get(&session.session).is_none());
@@ -108,7 +111,8 @@ impl Master {
         }
     }
 
-    /// Returns true if a report of failures names its work. A node of an earlier release would show that to other teams.
+    /// Returns true if a report of failures names its work. A node of an earlier release would show that to other
+    /// teams.
     pub(super) fn records_scopes(&self) -> bool {
         self.live_tasks.version() >= Version::V9
     }

@@ -1,12 +1,12 @@
-//! The order in which one placement takes the ready tasks.
+//! The order in which one placement takes the ready tasks. It merges the queues of the task classes.
 //!
 //! # Invariants
 //!
 //! * The highest priority goes first. Among equal priorities, the tenant with the smallest share goes first, then the
-//!   one whose last turn is longest ago, then the oldest task.
-//! * One of [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) placements is for the oldest task of all, if the tasks have
-//!   different priorities.
-//! * The oldest task is found through the first tasks of a limited number of priorities. No step visits all tasks.
+//!   tenant that has waited longest for a turn, then the oldest task.
+//! * If the tasks have different priorities, one in [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) grants goes to the
+//!   oldest task of all.
+//! * The oldest task is found by comparing the first tasks of a limited number of priorities. No step visits all tasks.
 //! * No task is returned twice.
 
 mod shares;
@@ -17,66 +17,67 @@ use std::time::Duration;
 
 use self::shares::Share;
 pub(super) use self::shares::{Amounts, ShareChange, Shares, TenantSums};
-use super::live_tasks::{LiveTasks, Rank, Taken, Wish};
+use super::live_tasks::{LiveTasks, Taken, TaskClassRef, TaskRank};
 use super::turns::Turns;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::PRIORITIES_MAX;
-use crate::state::{Need, Place, Queue};
+use crate::state::{Place, Queue, Requirements};
 use crate::types::TaskId;
 
-/// The ready tasks of one demand.
+/// The ready tasks of one task class.
 #[derive(Clone, Copy)]
 pub(super) enum ReadyTasks<'a> {
     /// Tasks without an attempt. Those that are taken must be left out.
     Fresh(&'a Queue, &'a BTreeMap<TaskId, Taken>),
     /// Tasks that have had an attempt.
-    Returned(&'a BTreeSet<Rank>),
+    Returned(&'a BTreeSet<TaskRank>),
 }
 
 /// An iterator over ready tasks in their order.
-type Ranks<'a> = Box<dyn Iterator<Item = Rank> + 'a>;
+type Ranks<'a> = Box<dyn Iterator<Item = TaskRank> + 'a>;
 
 type TimeLimits<'a> = Box<dyn Iterator<Item = (Place, Option<Duration>)> + 'a>;
 
-/// The ready tasks of several demands, in the order in which they are placed.
+/// The ready tasks of several task classes, in the order in which they are placed.
 #[derive(Default)]
 pub(super) struct Order<'a> {
-    demands: Vec<Demanded<'a>>,
-    /// The next task of each demand.
+    queues: Vec<ClassQueue<'a>>,
+    /// The next task of each task class.
     heads: BinaryHeap<Reverse<(Head, usize)>>,
-    /// The demand of the last task, with the claim of its tenant. Its next task is read only if its choice stays open.
+    /// The task class of the last task, with the claim of its tenant. Its next task is read only if its search stays
+    /// open.
     unread: Option<(usize, Claim)>,
-    /// True for each choice of workers that has no room left.
+    /// True for each worker search that has no room left.
     closed: Vec<bool>,
-    /// The choices in which a task was skipped.
+    /// The searches in which a task was skipped.
     skipped: BTreeSet<usize>,
     /// True if a task has a tenant.
     has_tenants: bool,
     /// True if the tasks have different tenants.
     has_rivals: bool,
-    /// The oldest task of each demand and priority. Created when an old task has its turn.
+    /// The oldest task of each task class and priority. Created when an old task has its turn.
     ages: Option<Ages<'a>>,
-    /// The tasks that were returned, if there is a choice between priorities.
+    /// The tasks that were returned, if the tasks have different priorities.
     returned: BTreeSet<TaskId>,
     /// The highest and the lowest priority, until they differ.
     priorities: Option<(i32, i32)>,
 }
 
-/// The place of the next task of a demand: its priority, the claim of its tenant, and its age.
+/// The place of the next task of a task class: its priority, the claim of its tenant, and its age.
 type Head = (Reverse<i32>, Claim, TaskId);
 
 /// The share and the last turn of a tenant. In a [`Head`], it is a lower bound.
 type Claim = (Share, u64);
 
-struct Demanded<'a> {
-    wish: Wish<'a>,
+struct ClassQueue<'a> {
+    class: TaskClassRef<'a>,
     tasks: ReadyTasks<'a>,
     /// The tasks after the first one. Most placements read none of them.
     rest: Option<Ranks<'a>>,
     /// The number of further tasks whose time limits may be compared.
     looks: usize,
-    /// The number of the choice of workers, which several demands can share.
-    choice: usize,
+    /// The number of the worker search, which several task classes can share.
+    search: usize,
 }
 
 /// The next task to place.
@@ -84,18 +85,18 @@ struct Demanded<'a> {
 pub(super) struct Next<'a> {
     pub(super) task: TaskId,
     pub(super) priority: i32,
-    pub(super) wish: Wish<'a>,
+    pub(super) class: TaskClassRef<'a>,
     /// True if it has its turn as the oldest task.
     is_aged: bool,
-    pub(super) choice: usize,
+    pub(super) search: usize,
 }
 
 struct Ages<'a> {
     /// The next task of each list.
     heads: BinaryHeap<Reverse<(TaskId, usize)>>,
-    /// The number of a demand, a priority, and the tasks with both after the first one, once they are needed.
+    /// The number of a task class, a priority, and the tasks with both after the first one, once they are needed.
     lists: Vec<(usize, i32, Option<Ranks<'a>>)>,
-    /// The list of the last task. Its next task is read only if its choice stays open.
+    /// The list of the last task. Its next task is read only if its search stays open.
     unread: Option<usize>,
 }
 
@@ -109,7 +110,7 @@ impl<'a> ReadyTasks<'a> {
     }
 
     /// Returns the first task.
-    fn first(self) -> Option<Rank> {
+    fn first(self) -> Option<TaskRank> {
         match self {
             Self::Fresh(queue, taken) => free(queue.head()?, taken).or_else(|| self.ranks().next()),
             Self::Returned(ranks) => ranks.first().copied(),
@@ -117,7 +118,7 @@ impl<'a> ReadyTasks<'a> {
     }
 
     /// Calls `visit` for the first task of each of the lowest priorities, at most [`PRIORITIES_MAX`].
-    fn visit_firsts(self, visit: impl FnMut(Rank)) {
+    fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
             Self::Fresh(queue, taken) => {
                 let first = |place: Place| free(place, taken).or_else(|| self.with(place.0.0).next());
@@ -151,7 +152,7 @@ impl<'a> ReadyTasks<'a> {
             Self::Fresh(queue, _) => Box::new(queue.time_limits_after((Reverse(next.priority), next.task))),
             Self::Returned(_) => {
                 Box::new(self.starting_at(next.priority, next.task).skip(1).map(move |(priority, _, task)| {
-                    ((priority, task), live_tasks.time_limit(task, priority.0, next.wish.need))
+                    ((priority, task), live_tasks.time_limit(task, priority.0, next.class.requirements))
                 }))
             }
         }
@@ -166,47 +167,48 @@ impl<'a> ReadyTasks<'a> {
 }
 
 impl<'a> Order<'a> {
-    /// Creates the order for so many demands.
-    pub(super) fn with_capacity(demands: usize) -> Self {
-        let (heads, closed) = (BinaryHeap::with_capacity(demands), Vec::with_capacity(demands));
-        Self { demands: Vec::with_capacity(demands), heads, closed, ..Self::default() }
+    /// Creates the order for so many task classes.
+    pub(super) fn with_capacity(queues: usize) -> Self {
+        let (heads, closed) = (BinaryHeap::with_capacity(queues), Vec::with_capacity(queues));
+        Self { queues: Vec::with_capacity(queues), heads, closed, ..Self::default() }
     }
 
-    /// Adds the tasks of a demand, with the number of their choice of workers.
-    pub(super) fn add(&mut self, wish: Wish<'a>, choice: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
-        self.closed.resize(self.closed.len().max(choice + 1), false);
-        let tenant = &wish.need.tenant;
+    /// Adds the tasks of a task class, with the number of their worker search.
+    pub(super) fn add(&mut self, class: TaskClassRef<'a>, search: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
+        self.closed.resize(self.closed.len().max(search + 1), false);
+        let tenant = &class.requirements.tenant;
         self.has_tenants |= !tenant.is_empty();
-        self.has_rivals |= self.has_tenants && self.demands.first().is_some_and(|it| it.wish.need.tenant != *tenant);
+        self.has_rivals |=
+            self.has_tenants && self.queues.first().is_some_and(|it| it.class.requirements.tenant != *tenant);
         if let Some(head) = tasks.first() {
             let highest = head.0.0;
-            let lowest = if self.has_choice() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
+            let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
-            self.heads.push(Reverse(((head.0, (0, turns.of(tenant)), head.2), self.demands.len())));
+            self.heads.push(Reverse(((head.0, (0, turns.of(tenant)), head.2), self.queues.len())));
         }
-        self.demands.push(Demanded { wish, tasks, rest: None, looks: LOOKS_MAX, choice });
+        self.queues.push(ClassQueue { class, tasks, rest: None, looks: LOOKS_MAX, search });
     }
 
     /// Returns the next task.
     pub(super) fn next(&mut self, turns: &Turns, shares: &Shares<'_>) -> Option<Next<'a>> {
-        let oldest = if self.has_choice() && turns.is_for_the_oldest() { self.oldest() } else { None };
+        let oldest = if self.has_mixed_priorities() && turns.is_for_the_oldest() { self.oldest() } else { None };
         oldest.or_else(|| self.first(turns, shares))
     }
 
-    /// Leaves out all further tasks with this choice of workers.
-    pub(super) fn close(&mut self, choice: usize) {
-        self.closed[choice] = true;
+    /// Leaves out all further tasks with this worker search.
+    pub(super) fn close(&mut self, search: usize) {
+        self.closed[search] = true;
     }
 
     /// Leaves out the tasks behind the last one, up to one with a shorter time limit.
     pub(super) fn skip(&mut self, last: Next<'a>, live_tasks: &'a LiveTasks) {
-        self.skipped.insert(last.choice);
+        self.skipped.insert(last.search);
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
             ages.unread = None;
         } else if let Some((number, _)) = self.unread {
-            let Demanded { tasks, rest, looks, .. } = &mut self.demands[number];
-            let too_long = last.wish.time_limit.unwrap_or(Duration::MAX);
+            let ClassQueue { tasks, rest, looks, .. } = &mut self.queues[number];
+            let too_long = last.class.time_limit.unwrap_or(Duration::MAX);
             let mut later = tasks.time_limits_after(last, live_tasks).take(*looks).inspect(|_| *looks -= 1);
             match later.find(|(_, limit)| limit.is_some_and(|limit| limit < too_long)) {
                 Some(((priority, task), _)) => *rest = Some(tasks.starting_at(priority.0, task)),
@@ -215,8 +217,8 @@ impl<'a> Order<'a> {
         }
     }
 
-    pub(super) fn has_skipped(&self, choice: usize) -> bool {
-        self.skipped.contains(&choice)
+    pub(super) fn has_skipped(&self, search: usize) -> bool {
+        self.skipped.contains(&search)
     }
 
     /// Returns true if the tasks have different tenants.
@@ -224,10 +226,10 @@ impl<'a> Order<'a> {
         self.has_rivals
     }
 
-    /// Returns the needs of the other tenants.
-    pub(super) fn rivals_of(&self, need: &Need) -> impl Iterator<Item = &'a Need> {
-        let all = if self.has_rivals { &self.demands[..] } else { &[] };
-        all.iter().map(|demand| demand.wish.need).filter(move |other| other.tenant != need.tenant)
+    /// Returns the requirements of the other tenants.
+    pub(super) fn rivals_of(&self, requirements: &Requirements) -> impl Iterator<Item = &'a Requirements> {
+        let all = if self.has_rivals { &self.queues[..] } else { &[] };
+        all.iter().map(|queue| queue.class.requirements).filter(move |other| other.tenant != requirements.tenant)
     }
 
     /// Returns true if a task has a tenant.
@@ -236,25 +238,26 @@ impl<'a> Order<'a> {
     }
 
     /// Returns true if the tasks have different priorities.
-    pub(super) fn has_choice(&self) -> bool {
+    pub(super) fn has_mixed_priorities(&self) -> bool {
         self.priorities.is_some_and(|(most, least)| most > least)
     }
 
     /// Returns the task with the highest priority whose tenant holds least.
     fn first(&mut self, turns: &Turns, shares: &Shares<'_>) -> Option<Next<'a>> {
         while let Some(((priority, known, task), number)) = self.pop_head() {
-            let Demanded { wish, choice, .. } = self.demands[number];
-            if self.closed[choice] {
+            let ClassQueue { class, search, .. } = self.queues[number];
+            if self.closed[search] {
                 continue;
             }
-            let claim = (if self.has_rivals { shares.of(wish.need) } else { 0 }, turns.of(&wish.need.tenant));
+            let claim =
+                (if self.has_rivals { shares.of(class.requirements) } else { 0 }, turns.of(&class.requirements.tenant));
             if claim > known {
                 self.heads.push(Reverse(((priority, claim, task), number)));
                 continue;
             }
             self.unread = Some((number, claim));
-            if !self.has_choice() || self.returned.insert(task) {
-                return Some(Next { task, priority: priority.0, wish, is_aged: false, choice });
+            if !self.has_mixed_priorities() || self.returned.insert(task) {
+                return Some(Next { task, priority: priority.0, class, is_aged: false, search });
             }
         }
         None
@@ -262,8 +265,8 @@ impl<'a> Order<'a> {
 
     fn pop_head(&mut self) -> Option<(Head, usize)> {
         if let Some((number, claim)) = self.unread.take()
-            && let Demanded { tasks, rest, choice, .. } = &mut self.demands[number]
-            && !self.closed[*choice]
+            && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
+            && !self.closed[*search]
             && let Some((priority, _, next)) = read_on(rest, || tasks.ranks())
         {
             self.heads.push(Reverse(((priority, claim, next), number)));
@@ -273,11 +276,11 @@ impl<'a> Order<'a> {
 
     /// Returns the oldest task.
     fn oldest(&mut self) -> Option<Next<'a>> {
-        let ages = self.ages.get_or_insert_with(|| Ages::of(&self.demands, &self.closed));
-        while let Some((task, number, priority)) = ages.pop(&self.demands, &self.closed) {
-            let Demanded { wish, choice, .. } = self.demands[number];
-            if !self.closed[choice] && self.returned.insert(task) {
-                return Some(Next { task, priority, wish, is_aged: true, choice });
+        let ages = self.ages.get_or_insert_with(|| Ages::of(&self.queues, &self.closed));
+        while let Some((task, number, priority)) = ages.pop(&self.queues, &self.closed) {
+            let ClassQueue { class, search, .. } = self.queues[number];
+            if !self.closed[search] && self.returned.insert(task) {
+                return Some(Next { task, priority, class, is_aged: true, search });
             }
         }
         None
@@ -285,10 +288,10 @@ impl<'a> Order<'a> {
 }
 
 impl<'a> Ages<'a> {
-    fn of(demands: &[Demanded<'a>], closed: &[bool]) -> Self {
+    fn of(queues: &[ClassQueue<'a>], closed: &[bool]) -> Self {
         let (mut heads, mut lists) = (Vec::new(), Vec::new());
-        for (number, demand) in demands.iter().enumerate().filter(|(_, demand)| !closed[demand.choice]) {
-            demand.tasks.visit_firsts(|(Reverse(priority), _, first)| {
+        for (number, queue) in queues.iter().enumerate().filter(|(_, queue)| !closed[queue.search]) {
+            queue.tasks.visit_firsts(|(Reverse(priority), _, first)| {
                 heads.push(Reverse((first, lists.len())));
                 lists.push((number, priority, None));
             });
@@ -296,12 +299,12 @@ impl<'a> Ages<'a> {
         Self { heads: heads.into(), lists, unread: None }
     }
 
-    /// Returns the oldest task, the number of its demand, and its priority.
-    fn pop(&mut self, demands: &[Demanded<'a>], closed: &[bool]) -> Option<(TaskId, usize, i32)> {
+    /// Returns the oldest task, the number of its task class, and its priority.
+    fn pop(&mut self, queues: &[ClassQueue<'a>], closed: &[bool]) -> Option<(TaskId, usize, i32)> {
         if let Some(list) = self.unread.take()
             && let (number, priority, rest) = &mut self.lists[list]
-            && !closed[demands[*number].choice]
-            && let Some((.., next)) = read_on(rest, || demands[*number].tasks.with(*priority))
+            && !closed[queues[*number].search]
+            && let Some((.., next)) = read_on(rest, || queues[*number].tasks.with(*priority))
         {
             self.heads.push(Reverse((next, list)));
         }
@@ -312,7 +315,7 @@ impl<'a> Ages<'a> {
 }
 
 /// Returns the next of the tasks after the first one.
-fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<Rank> {
+fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<TaskRank> {
     match rest {
         Some(rest) => rest.next(),
         None => rest.insert(all()).nth(1),
@@ -320,14 +323,14 @@ fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) ->
 }
 
 /// Returns a rank before those of all tasks with this priority.
-fn begin_of(priority: Reverse<i32>) -> Rank {
+fn begin_of(priority: Reverse<i32>) -> TaskRank {
     (priority, 0, TaskId(0))
 }
 
 /// Returns the rank of a task without an attempt, unless it is taken.
-fn free((priority, task): Place, taken: &BTreeMap<TaskId, Taken>) -> Option<Rank> {
+fn free((priority, task): Place, taken: &BTreeMap<TaskId, Taken>) -> Option<TaskRank> {
     (!taken.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
 }
 
-/// The number of tasks with other time limits that one placement looks at, behind the first task of a demand.
+/// The number of tasks with other time limits that one placement looks at, behind the first task of a task class.
 const LOOKS_MAX: usize = 64;

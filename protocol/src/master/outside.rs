@@ -1,13 +1,17 @@
-//! The master's part for outside workers: it decides which node speaks for each, and sends messages through that node.
+//! The master's handling of external workers, which connect through a node. The master decides which node represents
+//! each of them, and sends its messages through that node.
 //!
-//! Everything else is as for the worker of a node, with two exceptions. The death of a node says nothing about those of
-//! its outside workers that can move, so only the end of their sessions takes their attempts. And a time limit begins
-//! when the program has fetched the attempt, so only its node can tell when it has passed.
+//! An external worker is treated like the worker of a node, with two exceptions:
+//!
+//! * The death of a node says nothing about the external workers that can move to another node. They lose their
+//!   attempts only when their sessions end.
+//! * A time limit starts when the program has fetched the attempt, so only the worker's node can tell when it has
+//!   passed.
 //!
 //! # Invariants
 //!
-//! * Only the node with the highest number of moves is heard. It is welcomed after that number is in the log, so no
-//!   later master hears an earlier node (D18).
+//! * The master listens only to the node that reports the highest number of moves for the worker. That node is welcomed
+//!   after the number is in the log, so no later master listens to an earlier node (D18).
 
 use super::machine::Master;
 use super::message::ToWorker;

@@ -1,10 +1,10 @@
-//! The master's handling of nodes: their links and their workers' sessions.
+//! The master's handling of nodes: their links, and the sessions of their workers.
 //!
 //! # Invariants
 //!
-//! * A worker is welcome when the opening or renewal that it requested is applied. An entry that is older than the
-//!   request does not answer it.
-//! * Nothing is dispatched to a worker that is not welcome on the present link.
+//! * The master welcomes a worker when the opening or renewal of the session that the worker requested is applied. An
+//!   entry that is older than the request does not count.
+//! * Nothing is dispatched to a worker that has not been welcomed on the current link.
 
 use super::live_tasks::DispatchState;
 use super::machine::Master;

@@ -1,10 +1,10 @@
 //! Shortcuts: three ways to save a task the time of one commit. No guarantee depends on them.
 //!
-//! Each gain compares the medians of a release build in which [`Shortcut::is_allowed`] does or does not refuse that
-//! shortcut. The cluster has three nodes with one slot each, on two busy processors.
+//! The gain given for each shortcut compares the medians of two release builds, in one of which
+//! [`Shortcut::is_allowed`] refuses that shortcut. It was measured with three nodes of one slot each, on two busy
+//! cores.
 
-use crate::state::compat::PackedOptions;
-use crate::state::{Outcome, WaitingTasks};
+use crate::state::{Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
 
 /// A shortcut, with the facts about the task that are known at its moment.

@@ -1,15 +1,16 @@
-//! The master's part in stopping attempts: it asks their workers to confirm the end, and records the confirmations.
+//! The master's part in stopping attempts: it asks their workers to confirm that they have ended, and records the
+//! confirmations.
 //!
 //! # Invariants
 //!
-//! * A stop is proposed only on the word of the attempt's own worker. A report that lacks the attempt is no such word,
-//!   because the dispatch may still be in flight.
+//! * The master proposes a stop only after the attempt's own worker has confirmed it. A report that merely omits the
+//!   attempt is not a confirmation, because the dispatch may still be in flight.
 
 use super::ledger::{Holder, Holding, Stage};
 use super::machine::Master;
 use super::message::ToWorker;
 use crate::effects::Effects;
-use crate::state::{Need, Resources, StoppingAttempt};
+use crate::state::{Requirements, Resources, StoppingAttempt};
 use crate::types::{ClusterTime, Fence, NodeId, TaskId};
 
 impl Master {
@@ -27,8 +28,8 @@ impl Master {
         if let Some(stopping) = self.stopping.get(&fence)
             && let Some(worker) = self.workers.get_mut(&stopping.node)
         {
-            let (task, need) = (stopping.attempt.task, Need { resources, ..Need::default() });
-            worker.ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Stopping, Some(task), need, now));
+            let (task, requirements) = (stopping.attempt.task, Requirements { resources, ..Requirements::default() });
+            worker.ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Stopping, Some(task), requirements, now));
         }
     }
 

@@ -1,9 +1,10 @@
-//! The turns of tenants with equal shares and of old tasks, so that nothing waits for ever.
+//! Turns, which prevent starvation: tenants with equal shares take turns, and the oldest task regularly gets a turn
+//! regardless of its priority.
 //!
 //! # Invariants
 //!
-//! * At most [`TENANTS_MAX`] tenants are known. One that was forgotten counts like one without a turn, so it comes
-//!   first.
+//! * At most [`TENANTS_MAX`] tenants are remembered. A forgotten tenant is treated as if it had never had a turn, so it
+//!   comes first.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::state::bounds::AGED_EVERY;
 /// The turns under one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Turns {
-    /// The number of placements since an old task had its turn. Placements without a choice between priorities do not
+    /// The number of placements since an old task had its turn. Placements among tasks of one priority do not
     /// count.
     placed: u8,
     /// The number of the last turn of a tenant.
@@ -31,7 +32,7 @@ impl Turns {
         self.placed + 1 >= AGED_EVERY
     }
 
-    /// Counts a placement that had a choice between priorities.
+    /// Counts a placement among tasks of different priorities.
     pub(super) fn count(&mut self) {
         self.placed = (self.placed + 1) % AGED_EVERY;
     }

@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * The ledger has exactly the tickets, reservations and grants that name this node, and its stopping attempts.
-//! * Nothing is dispatched to a worker before it was welcomed on the present link. By then, it knows its session.
+//! * The ledger has exactly the tickets, grants in flight and applied grants that name this node, and its stopping
+//!   attempts.
+//! * Nothing is dispatched to a worker before it was welcomed on the current link. By then, it knows its session.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,7 @@ pub(super) struct WorkerState {
     pub(super) program: Option<Program>,
     /// True if messages can reach it.
     pub(super) is_linked: bool,
-    /// The incarnation that sent `Hello` on the present link, in this epoch.
+    /// The incarnation that sent `Hello` on the current link, in this epoch.
     pub(super) greeted: Option<Incarnation>,
     /// The offer of that `Hello`. Placements use the one in the session, which follows it.
     pub(super) offer: WorkerOffer,
@@ -36,7 +37,7 @@ pub(super) struct WorkerState {
     pub(super) ledger: Ledger,
     /// The number of hooks that it has got since its last other task.
     pub(super) hooks_in_a_row: u64,
-    /// Grants whose dispatch found no room on the present link.
+    /// Grants whose dispatch found no room on the current link.
     pub(super) unsent: BTreeSet<Fence>,
     /// A renewal that it has requested and that is not proposed yet.
     pub(super) asked: Option<Asked>,
@@ -98,7 +99,7 @@ impl WorkerState {
         is_fit.then_some(session)
     }
 
-    /// Returns true if a grant under this session may be dispatched on the present link.
+    /// Returns true if a grant under this session may be dispatched on the current link.
     pub(super) fn can_hear_of(&self, session: SessionId) -> bool {
         self.is_linked
             && self.is_welcome

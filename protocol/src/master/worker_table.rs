@@ -1,19 +1,19 @@
-//! The master's table of workers, with the indexes that spare each step a walk over all of them.
+//! The master's table of workers, with indexes so that no step has to visit all of them.
 //!
-//! The table notes each worker that it lends out for a change, and indexes it again later. So no handler has to know
-//! which fields the indexes depend on.
+//! The table notes each worker that is borrowed mutably, and indexes it again later. So no handler has to know which
+//! fields the indexes depend on.
 //!
 //! # Invariants
 //!
-//! * The indexes follow from the workers that are not in `changed`, the time, the pauses and the earmarks.
+//! * The indexes are determined by the workers that are not in `changed`, the time, the pauses and the earmarks.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use super::filter::{DepthRoom, Keepers};
+use super::filter::{DepthRoom, ResourceHolders};
 use super::ledger::Stage;
-use super::offer_index::{Listing, OfferIndex, Standing};
+use super::offer_index::{Listing, LoadRank, OfferIndex};
 use super::order::TenantSums;
 use super::resources::{Earmarks, Outlook, WaitingTask};
 use super::worker_state::WorkerState;
@@ -35,7 +35,7 @@ pub(super) struct WorkerTable {
     /// The outside workers, by the nodes that speak for them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
-    /// The nodes whose extra slot is free, with their spare resources and no standing. `None` until there is a hook.
+    /// The nodes whose extra slot is free, with their spare resources and no load rank. `None` until there is a hook.
     extra_slots: Option<OfferIndex>,
     reserved: usize,
     /// True if `offers` has the spare resources.
@@ -263,7 +263,7 @@ impl WorkerTable {
             self.earmarks.update(
                 node,
                 &Outlook::new(&session.offer, ledger, &[]),
-                &Keepers::new(&session.offer, ledger),
+                &ResourceHolders::new(&session.offer, ledger),
             );
         }
         let listed = self.workers.get(&node).and_then(|worker| {
@@ -272,9 +272,9 @@ impl WorkerTable {
                 return None;
             }
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
-            let standing = Standing::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
-            let mut listing = Listing { standing: standing.filter(|_| !worker.is_full), spare: None };
-            if self.indexes_resources && listing.standing.is_some() {
+            let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
+            let mut listing = Listing { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
+            if self.indexes_resources && listing.load_rank.is_some() {
                 let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
                 listing.spare = Some(spare).filter(|spare| !spare.is_empty());
                 has_collected = self.earmarks.complete(node).is_some();
@@ -290,7 +290,7 @@ impl WorkerTable {
         let listed = self.workers.get(&node).filter(|worker| worker.has_extra_slot()).and_then(|worker| {
             let offer = self.offers.offer(node)?;
             let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
-            Some((offer, Listing { standing: None, spare: Some(spare) }))
+            Some((offer, Listing { load_rank: None, spare: Some(spare) }))
         });
         index.set(node, listed);
     }

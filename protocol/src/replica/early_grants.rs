@@ -13,8 +13,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::master::{self, Shortcut};
-use crate::state::compat::PackedOptions;
-use crate::state::{Need, Submission, Ticket};
+use crate::state::{PackedOptions, Requirements, Submission, Ticket};
 use crate::types::{Nanos, Seq, SessionId};
 
 /// Submitted tasks that may get an early grant.
@@ -44,7 +43,7 @@ impl EarlyGrants {
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            need: Need::of(task).for_tenant(options.get(&place).and_then(PackedOptions::tenant)),
+            requirements: Requirements::of(task).for_tenant(options.get(&place).and_then(PackedOptions::tenant)),
             priority: task.priority,
         }));
     }

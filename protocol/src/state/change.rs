@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::state::compat::PackedOptions;
 use crate::state::{
-    ClientEnd, DeadLetter, Host, KeyChange, Outside, Refused, Resources, ReturnedTasks, RightChange, SetId, Setbacks,
-    ShardChange, StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
+    ClientEnd, DeadLetter, FailureHistory, Host, KeyChange, Outside, PackedOptions, Refused, Resources, ReturnedTasks,
+    RightChange, SetId, ShardChange, StoppingAttempt, TaskSpec, Ticket, TreeChange, WaitingTasks, WorkerOffer,
 };
 use crate::types::{Attempt, ClusterTime, Epoch, Fence, Incarnation, JobId, MessageId, NodeId, SessionId, TaskId};
 
@@ -50,7 +49,7 @@ pub struct LiveTask {
     /// The live grant, if the task is assigned.
     pub assigned: Option<Assigned>,
     /// Failures of earlier attempts, if there were any.
-    pub setbacks: Option<Box<Setbacks>>,
+    pub failure_history: Option<Box<FailureHistory>>,
 }
 
 /// A live grant of an attempt to a worker.
@@ -103,7 +102,7 @@ pub enum ClusterChange {
         /// The earliest time of the next attempt.
         not_before: ClusterTime,
         /// Failures of all attempts so far.
-        setbacks: Option<Box<Setbacks>>,
+        failure_history: Option<Box<FailureHistory>>,
     },
     /// A task ended. `fence` names the grant that was live, if one was.
     Ended {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_BEGUN, Quota};
-use super::compat::{Offer, PackedOptions};
+use super::compat::Offer;
 use super::nodes::defaults::{KindDefaults, defaults_size};
 #[cfg(doc)]
 use super::{Answer, Refused};
@@ -20,9 +20,9 @@ use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::state::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
-    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PauseOperation, Purge, Put, ReleaseCause, Remedy,
-    Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission, TaskDefinition,
-    TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PackedOptions, PauseOperation, Purge, Put,
+    ReleaseCause, Remedy, Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission,
+    TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use crate::version::{Build, Version};

@@ -34,10 +34,9 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::State;
 use super::actors::ActorItem;
 use super::bounds::{MAX_KIND, MAX_REPLY_BYTES, MAX_SESSIONS, QUOTAS, Quota, check_size};
-use super::compat::{OldScheduleRecord, PackedOptions};
+use super::compat::OldScheduleRecord;
 use super::counters::{Counted, Mark};
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
@@ -53,6 +52,7 @@ use super::tasks::features::workflows::WorkflowItem;
 use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window};
 use super::tokens::Token;
 use super::tree::Password;
+use super::{PackedOptions, State};
 use crate::image::CHUNK_BYTES;
 use crate::mutants::{Bug, is_on};
 use crate::state::{

@@ -75,9 +75,9 @@ impl Allocations {
     }
 
     /// Returns the attempts that keep resources while they wait, the oldest first, with their processors.
-    pub(super) fn keepers(&self) -> impl Iterator<Item = (Fence, u64)> {
-        let keepers = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());
-        keepers.map(|(&fence, (_, held))| (fence, held.resources.cpus))
+    pub(super) fn resource_holders(&self) -> impl Iterator<Item = (Fence, u64)> {
+        let resource_holders = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());
+        resource_holders.map(|(&fence, (_, held))| (fence, held.resources.cpus))
     }
 
     /// Returns the amounts of some attempts together.

@@ -3,11 +3,13 @@
 //! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
 //! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
 //!
-//! Among keepers, which keep memory or devices while they wait, that risks a deadlock. So it takes a long [`Stall`] (M14).
+//! Among resource holders, which keep memory or devices while they wait, that risks a deadlock. So it takes a long
+//! [`Stall`] (M14).
 //!
 //! # Invariants
 //!
-//! * While a slot is idle again and again, each waiting parent is overdue in the end. So no bound holds work up for ever.
+//! * While a slot is idle again and again, each waiting parent is overdue in the end. So no bound holds work up for
+//!   ever.
 //! * The pause grows with each overdue parent. So their number follows the square root of the time, and not the queue.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,13 +38,13 @@ pub(super) struct Loans {
     pub(super) stall: Stall,
 }
 
-/// The time for which keepers have waited since one started or ended. Their work between two waits does not count.
-/// It needs no deadline, because each renewal is a step of the worker.
+/// The time for which resource holders have waited since one started or ended. Their work between two waits does not
+/// count. It needs no deadline, because each renewal is a step of the worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Stall {
-    keepers: Vec<Fence>,
+    resource_holders: Vec<Fence>,
     waited: Duration,
-    /// The time of the last step, if a keeper waited then.
+    /// The time of the last step, if a resource holder waited then.
     last_step: Option<Nanos>,
 }
 
@@ -120,21 +122,21 @@ impl Loans {
 }
 
 impl Stall {
-    /// Follows a step of the worker. `is_waiting` is true if one of its running keepers waits for tasks.
-    pub(super) fn follow(&mut self, now: Nanos, keepers: Vec<Fence>, is_waiting: bool) {
+    /// Follows a step of the worker. `is_waiting` is true if one of its running resource holders waits for tasks.
+    pub(super) fn follow(&mut self, now: Nanos, resource_holders: Vec<Fence>, is_waiting: bool) {
         let passed = now.since(self.last_step.unwrap_or(now));
-        let waited = if keepers == self.keepers { self.waited + passed } else { Duration::ZERO };
-        *self = Self { keepers, waited, last_step: is_waiting.then_some(now) };
+        let waited = if resource_holders == self.resource_holders { self.waited + passed } else { Duration::ZERO };
+        *self = Self { resource_holders, waited, last_step: is_waiting.then_some(now) };
     }
 
-    /// Returns the number of keepers, if they have waited so long that a further child needs no margin.
+    /// Returns the number of resource holders, if they have waited so long that a further child needs no margin.
     pub(super) fn count(&self) -> Option<u32> {
-        (self.waited >= KEEPER_PAUSE).then_some(self.keepers.len() as u32)
+        (self.waited >= STALL_AFTER).then_some(self.resource_holders.len() as u32)
     }
 
     /// Returns true if they have waited so long that no task needs a margin.
     pub(super) fn is_overdue(&self) -> bool {
-        self.waited >= KEEPER_PAUSE * 2
+        self.waited >= STALL_AFTER * 2
     }
 }
 
@@ -156,8 +158,8 @@ pub const LENT_MAX: u32 = 16_384;
 /// The time for which a slot is idle before the first parent is overdue. Each further one takes so much longer.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The time after which waiting keepers are stalled.
-const KEEPER_PAUSE: Duration = Duration::from_secs(300);
+/// The time after which waiting resource holders are stalled.
+const STALL_AFTER: Duration = Duration::from_secs(300);
 
 /// The number of pauses after which a parent is overdue although deeper tasks keep using the idle slot.
 const BUSY_PAUSES: u32 = 60;
@@ -186,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_begins_again_with_other_keepers_and_pauses_between_waits() {
+    fn a_stall_begins_again_with_other_resource_holders_and_pauses_between_waits() {
         let mut stall = Stall::default();
         let overdue = (0..60_u64).find(|&minute| {
-            let keepers = vec![Fence(1), Fence(if minute < 4 { 2 } else { 3 })];
-            stall.follow(Nanos(0) + Duration::from_secs(60 * minute), keepers, !(6..26).contains(&minute));
+            let resource_holders = vec![Fence(1), Fence(if minute < 4 { 2 } else { 3 })];
+            stall.follow(Nanos(0) + Duration::from_secs(60 * minute), resource_holders, !(6..26).contains(&minute));
             assert_eq!(stall.count(), (minute >= 29).then_some(2));
             stall.is_overdue()
         });

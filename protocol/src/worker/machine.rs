@@ -25,9 +25,10 @@ use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
 use crate::profile::shortened;
-use crate::state::compat::PackedOptions;
 use crate::state::compat::shares::Share;
-use crate::state::{Begun, GpuSet, KeeperRoom, Nesting, Outcome, Refused, Resources, WorkerOffer, check_result};
+use crate::state::{
+    Begun, GpuSet, KeeperRoom, Nesting, Outcome, PackedOptions, Refused, Resources, WorkerOffer, check_result,
+};
 use crate::types::{Attempt, Epoch, Fence, Nanos, NodeId, SessionId};
 use crate::wire::MAX_VALUE;
 
@@ -154,7 +155,7 @@ impl Worker {
         }
         self.lend(now);
         self.review_resources(now);
-        self.review_keepers(now);
+        self.review_resource_holders(now);
         if self.prefetch.size() != prefetched {
             self.announce_offer(now);
         }
@@ -224,7 +225,7 @@ impl Worker {
         if !self.has_survivors() {
             return self.lose_session(now, effects);
         }
-        effects.note("attempts that survive outages go on without a master");
+        effects.note("attempts that survive outages continue without a master");
         self.lapsed = self.session.take();
         self.meet_again(now);
         self.hurry_stopping(effects);
@@ -325,7 +326,7 @@ impl Worker {
         let is_same = self.session.is_some_and(|own| own.id == offered.id);
         let end = self.session.filter(|_| is_same).map_or(offered.end, |own| own.end.max(offered.end));
         if self.lapsed.take().is_some_and(|lapsed| lapsed.id == offered.id) {
-            effects.note(format!("the session of this worker goes on, with {} attempts", self.running()));
+            effects.note(format!("the session of this worker continues, with {} attempts", self.running()));
         } else if !is_same {
             // Attempts of an older session have lost their right to run with that session.
             self.abort_all(effects);
@@ -455,8 +456,8 @@ impl Worker {
         }
     }
 
-    /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that program
-    /// had a result ready, the result may still be reported.
+    /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that
+    /// program had a result ready, the result may still be reported.
     fn on_lost(&mut self, now: Nanos, fence: Fence, may_have_started: bool, effects: &mut Effects) {
         let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.call_off(fence) };
         if let Some(Running { attempt, .. }) = lost {

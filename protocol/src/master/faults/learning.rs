@@ -1,8 +1,9 @@
-//! The master's upkeep of faults: it learns from the ends of attempts, and surveys where the blamed works run.
+//! The maintenance of faults: the master records the outcomes of attempts, and checks where the affected works are
+//! running.
 
 use super::{LAPSE, key_of};
 use crate::master::candidates::Candidates;
-use crate::master::filter::Applicant;
+use crate::master::filter::PlacementRequest;
 use crate::master::machine::Master;
 use crate::state::{LiveTask, Outcome, ReleaseCause, Site, Suspension};
 use crate::types::{ClusterTime, Fence, NodeId, TaskId};
@@ -60,7 +61,7 @@ impl Master {
         self.faults.by_work.iter_mut().for_each(|(_, faults)| faults.running.clear());
         for (&worker, state) in self.workers.iter() {
             for holding in state.ledger.iter() {
-                if let Some(faults) = self.faults.find_mut(|| key_of(&holding.need)) {
+                if let Some(faults) = self.faults.find_mut(|| key_of(&holding.requirements)) {
                     faults.running.insert(Site { worker, gpus: holding.gpus }, holding.task);
                 }
             }
@@ -73,9 +74,9 @@ impl Master {
             return;
         }
         self.workers.refresh(now);
-        let mut candidates = Candidates::new(self.ground(now));
+        let mut candidates = Candidates::new(self.cluster_view(now));
         let blamed = self.workers.collected().filter(|&(node, task)| {
-            let Applicant { blame, .. } = Applicant::collecting(task.id, &task.need, &candidates);
+            let PlacementRequest { blame, .. } = PlacementRequest::collecting(task.id, &task.requirements, &candidates);
             !blame.may_collect(candidates.meet(node))
         });
         for (node, task) in blamed.map(|(node, task)| (node, task.id)).collect::<Vec<_>>() {

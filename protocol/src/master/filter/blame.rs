@@ -1,27 +1,29 @@
-//! The rule of blame: a task avoids the places at which it or its work has failed. `faults` records the failures.
+//! The filter rule for blame: a task avoids the places at which it or similar tasks (its *work*) have failed. `faults`
+//! records the failures.
 //!
-//! A place is one GPU if the grant names GPUs, and otherwise a worker.
+//! A place is a single GPU if the grant names GPUs, and otherwise a worker. A **probe** is a single task that is sent
+//! to a place to find out whether it works again.
 //!
-//! * While a retry is choosy, it waits for the best place that exists, with or without room.
-//! * A failing place gets only probes, while another place exists (M11).
-//! * A retry returns only as a probe while its work runs at a better place. Where several tasks have failed, it is
-//!   enough for one lapse that such a place exists (M12).
+//! * While its avoidance is `Required`, a retry waits for the best place that exists, even if that place is busy.
+//! * A failing place gets only probes, as long as another place exists (M11).
+//! * While its work is running at a better place, a retry returns to the place of its failure only as a probe. If
+//!   several tasks have failed there, then for a limited time it is enough that a better place exists (M12).
 
 use std::collections::BTreeSet;
 
-use crate::master::candidates::{Candidate, Candidates, Ground};
+use crate::master::candidates::{Candidate, Candidates, ClusterView};
 use crate::master::faults::{Fault, WorkFaults};
-use crate::master::live_tasks::Wish;
+use crate::master::live_tasks::TaskClassRef;
 use crate::mutants::{Bug, is_on};
 use crate::state::{GpuSet, Site};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The facts that judge the places for one demand.
+/// The facts that judge the places for one task class.
 #[derive(Clone, Copy)]
 pub(in crate::master) struct Blame<'a> {
-    wish: Wish<'a>,
-    ground: Ground<'a>,
+    class: TaskClassRef<'a>,
+    cluster: ClusterView<'a>,
     faults: Option<&'a WorkFaults>,
     /// The least suspicion of any worker.
     pub(in crate::master) best: Suspicion,
@@ -36,7 +38,7 @@ pub(in crate::master) struct Suspicion {
     tried: Tried,
 }
 
-/// The setbacks of the task itself. A failure on one GPU may be that of the whole worker.
+/// The failure history of the task itself. A failure on one GPU may be that of the whole worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Tried {
     #[default]
@@ -51,7 +53,7 @@ enum Tried {
 
 /// The rule that keeps a task from a place.
 enum Bar<'a> {
-    Choosy,
+    Required,
     Failing(&'a Fault),
     RunsElsewhere(&'a Fault),
     Shared(&'a Fault),
@@ -59,32 +61,39 @@ enum Bar<'a> {
 
 impl<'a> Blame<'a> {
     /// Returns the facts for a task that no offer suits.
-    pub(in crate::master) fn unserved(wish: Wish<'a>, ground: Ground<'a>) -> Self {
-        Self { wish, ground, faults: ground.faults.of(wish.need), best: Suspicion::default(), running: None }
+    pub(in crate::master) fn unserved(class: TaskClassRef<'a>, cluster: ClusterView<'a>) -> Self {
+        Self {
+            class,
+            cluster,
+            faults: cluster.faults.of(class.requirements),
+            best: Suspicion::default(),
+            running: None,
+        }
     }
 
     /// Returns the facts for a task that has its worker. Only failures cause a search.
-    pub(super) fn collecting(wish: Wish<'a>, candidates: &Candidates<'a>) -> Self {
-        let blame = Self::unserved(wish, candidates.ground());
-        if blame.is_blank() { blame } else { Self::new(wish, None, candidates).unwrap_or(blame) }
+    pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
+        let blame = Self::unserved(class, candidates.cluster_view());
+        if blame.is_blank() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
     }
 
     /// Returns `None` if no offer suits. Its searches end at the first suitable worker without suspicion.
-    pub(super) fn new(wish: Wish<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
-        let blame = Self::unserved(wish, candidates.ground());
-        let group = blame.ground.workers.offers().narrowest(wish.need)?;
-        let mut suitable = known.into_iter().chain(group.workers().filter(|&node| candidates.fits(node, wish.need)));
+    pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
+        let blame = Self::unserved(class, candidates.cluster_view());
+        let group = blame.cluster.workers.offers().narrowest(class.requirements)?;
+        let mut suitable =
+            known.into_iter().chain(group.workers().filter(|&node| candidates.fits(node, class.requirements)));
         if blame.is_blank() {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
         // A worker that has not greeted a new master yet counts, too. A parent may be waiting for this very task.
         let may_serve = |node| {
-            let session = blame.ground.workers.get(&node).and_then(|worker| worker.session.as_ref());
+            let session = blame.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
             session.is_some_and(|it| it.offer.held_by_parents.is_empty())
-                && matches!(candidates.check_offer(wish.need, node), Ok(()) | Err(Unfit::UNREACHABLE))
+                && matches!(candidates.check_offer(class.requirements, node), Ok(()) | Err(Unfit::UNREACHABLE))
         };
-        let running = blame.faults.filter(|_| !wish.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
+        let running = blame.faults.filter(|_| !class.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
         let running = running.filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
             (site.places().map(|place| blame.suspicion(place)).fold(blame.when_idle(site.worker), Ord::max), task)
         });
@@ -93,14 +102,14 @@ impl<'a> Blame<'a> {
 
     /// Returns the best free places of a worker that the task may use: their suspicion, and their GPUs.
     pub(super) fn check(&self, worker: &Candidate<'_>) -> Result<(Suspicion, GpuSet), Unfit> {
-        if self.is_blank() && self.wish.need.resources.gpus == 0 {
+        if self.is_blank() && self.class.requirements.resources.gpus == 0 {
             return Ok(Default::default());
         }
         let free = self.free_gpus(worker);
         self.choose(worker.node, free, |place| self.bar(place, worker).is_none()).ok_or_else(|| {
             match self.first_bar(worker) {
                 Some(Bar::Failing(_)) => Unfit::FAILING,
-                Some(Bar::Choosy | Bar::RunsElsewhere(_) | Bar::Shared(_)) => Unfit::AVOIDED,
+                Some(Bar::Required | Bar::RunsElsewhere(_) | Bar::Shared(_)) => Unfit::AVOIDED,
                 None => Unfit::IN_USE,
             }
         })
@@ -117,12 +126,13 @@ impl<'a> Blame<'a> {
     /// Returns the end of a refusal.
     pub(super) fn end(&self, task: TaskId, worker: &Candidate<'_>) -> WaitEnd {
         match self.first_bar(worker) {
-            Some(Bar::Choosy) => WaitEnd::at(self.ground.live_tasks.patient_until(task, self.ground.now)),
+            Some(Bar::Required) => WaitEnd::at(self.cluster.live_tasks.patient_until(task, self.cluster.now)),
             Some(Bar::Failing(fault)) => {
                 WaitEnd::at(self.next_probe(fault).into_iter().chain([fault.lapses_at()]).min())
             }
             Some(Bar::RunsElsewhere(fault)) => {
-                let other = self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.wish.need.kind.clone())));
+                let other =
+                    self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.class.requirements.kind.clone())));
                 WaitEnd { time: self.next_probe(fault), ..WaitEnd::after(other) }
             }
             Some(Bar::Shared(fault)) => {
@@ -134,23 +144,23 @@ impl<'a> Blame<'a> {
 
     /// Returns the names of the free GPUs of a worker that the task may not use.
     pub(in crate::master) fn barred_gpus(&self, worker: &Candidate<'_>) -> Vec<String> {
-        let Some(offer) = self.ground.gpus_for(worker.node, self.wish.need) else { return Vec::new() };
+        let Some(offer) = self.cluster.gpus_for(worker.node, self.class.requirements) else { return Vec::new() };
         let barred = places(worker.node, self.free_gpus(worker)).filter(|&place| self.bar(place, worker).is_some());
         barred.flat_map(|place| place.gpus.positions()).map(|position| offer.name(position)).collect()
     }
 
     /// Returns the failing workers that are due for a probe. They get it even if others have room.
     pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
-        let Some(faults) = self.faults.filter(|_| self.wish.avoids.is_empty()) else { return BTreeSet::new() };
-        let is_due = |fault: &Fault| fault.is_failing(self.ground.now) && self.is_probe_due(fault);
+        let Some(faults) = self.faults.filter(|_| self.class.avoids.is_empty()) else { return BTreeSet::new() };
+        let is_due = |fault: &Fault| fault.is_failing(self.cluster.now) && self.is_probe_due(fault);
         faults.to_probe.iter().copied().filter(|&worker| self.fault(worker.into()).is_some_and(is_due)).collect()
     }
 
     fn bar(&self, place: Site, worker: &Candidate<'_>) -> Option<Bar<'a>> {
         let suspicion = self.suspicion(place);
         let is_return = suspicion.tried > Tried::ByOthers;
-        if is_return && self.wish.is_choosy && suspicion > self.best {
-            return Some(Bar::Choosy);
+        if is_return && self.class.must_avoid && suspicion > self.best {
+            return Some(Bar::Required);
         }
         // The next pause begins after the placement, so only its first grant at a worker may be a probe.
         let fault = self.fault(place).filter(|fault| worker.has_new_grant || !self.is_probe_due(fault))?;
@@ -160,7 +170,7 @@ impl<'a> Blame<'a> {
         if is_return && self.running.is_some_and(|(there, _)| there < suspicion) {
             return Some(Bar::RunsElsewhere(fault));
         }
-        (is_return && self.best < suspicion && self.ground.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
+        (is_return && self.best < suspicion && self.cluster.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
     }
 
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {
@@ -168,9 +178,9 @@ impl<'a> Blame<'a> {
     }
 
     fn suspicion(&self, place: Site) -> Suspicion {
-        let (fault, avoids) = (self.fault(place), self.wish.avoids);
+        let (fault, avoids) = (self.fault(place), self.class.avoids);
         let tried = if avoids.iter().all(|site| site.worker != place.worker) ^ is_on(Bug::RetriesWhereItFailed) {
-            if fault.is_some() && self.wish.need.is_last_try { Tried::ByOthers } else { Tried::Never }
+            if fault.is_some() && self.class.requirements.is_last_try { Tried::ByOthers } else { Tried::Never }
         } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
             Tried::Here
         } else if fault.is_some() {
@@ -178,7 +188,7 @@ impl<'a> Blame<'a> {
         } else {
             Tried::OtherGpu
         };
-        Suspicion { is_failing: fault.is_some_and(|fault| fault.is_failing(self.ground.now)), tried }
+        Suspicion { is_failing: fault.is_some_and(|fault| fault.is_failing(self.cluster.now)), tried }
     }
 
     /// Chooses as many allowed places as the task needs, the least suspect ones first.
@@ -186,7 +196,7 @@ impl<'a> Blame<'a> {
         let allowed = places(node, gpus).filter(|&place| allows(place));
         let mut ranked: Vec<_> = allowed.map(|it| (self.suspicion(it), self.fault(it).is_some(), it.gpus)).collect();
         ranked.sort_unstable();
-        let chosen = ranked.get(..gpus.map_or(1, |_| self.wish.need.resources.gpus as usize))?;
+        let chosen = ranked.get(..gpus.map_or(1, |_| self.class.requirements.resources.gpus as usize))?;
         Some((chosen.last()?.0, chosen.iter().fold(GpuSet::NONE, |all, it| all | it.2)))
     }
 
@@ -196,21 +206,21 @@ impl<'a> Blame<'a> {
 
     /// Returns the GPUs of a worker, if the grant would name some.
     fn all_gpus(&self, node: NodeId) -> Option<GpuSet> {
-        self.ground.gpus_for(node, self.wish.need).map(|offer| offer.all)
+        self.cluster.gpus_for(node, self.class.requirements).map(|offer| offer.all)
     }
 
     fn free_gpus(&self, worker: &Candidate<'_>) -> Option<GpuSet> {
-        let offer = self.ground.gpus_for(worker.node, self.wish.need)?;
-        Some(offer.all - offer.taken - self.ground.workers[&worker.node].ledger.gpus() - worker.new_gpus)
+        let offer = self.cluster.gpus_for(worker.node, self.class.requirements)?;
+        Some(offer.all - offer.taken - self.cluster.workers[&worker.node].ledger.gpus() - worker.new_gpus)
     }
 
     fn next_probe(&self, fault: &Fault) -> Option<ClusterTime> {
-        let may_fail = !self.wish.need.is_last_try || is_on(Bug::ProbesWithLastTry);
-        fault.next_probe().filter(|_| may_fail && !self.wish.is_isolated)
+        let may_fail = !self.class.requirements.is_last_try || is_on(Bug::ProbesWithLastTry);
+        fault.next_probe().filter(|_| may_fail && !self.class.is_isolated)
     }
 
     fn is_probe_due(&self, fault: &Fault) -> bool {
-        self.next_probe(fault).is_some_and(|time| time <= self.ground.now)
+        self.next_probe(fault).is_some_and(|time| time <= self.cluster.now)
     }
 
     fn fault(&self, place: Site) -> Option<&'a Fault> {
@@ -218,7 +228,7 @@ impl<'a> Blame<'a> {
     }
 
     fn is_blank(&self) -> bool {
-        self.faults.is_none() && self.wish.avoids.is_empty()
+        self.faults.is_none() && self.class.avoids.is_empty()
     }
 }
 

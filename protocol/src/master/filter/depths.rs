@@ -1,15 +1,17 @@
-//! The room of a worker for each depth, while parents wait there (D40).
+//! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth
+//! (D40).
 //!
-//! A waiting parent lends its slot, and still counts for its own depth. So that slot cannot go to the next parent, and
-//! a worker has at most its slots times the number of depths in open attempts.
+//! A top-level task has the top depth, and a child is one level deeper than its parent. A waiting parent lends its
+//! slot, but still counts against the limit of its own depth. The slot can therefore go to a child but not to the next
+//! parent, and the number of open attempts on a worker is at most its slots times the number of depths.
 //!
-//! No child starves: it competes only with attempts of its own depth, and these run or wait for deeper ones.
-//! [`Depth::MAX`] has no bound, because its tasks wait for each other.
+//! No child starves: it competes only with attempts of its own depth, and these either run or wait for deeper tasks.
+//! [`Depth::MAX`] has no limit, because its tasks wait for each other.
 
 use crate::master::ledger::{Ledger, SlotsByDepth};
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Depth, Need, Nesting};
+use crate::state::{Depth, Nesting, Requirements};
 use crate::waits::{Unfit, WaitEnd};
 
 /// The attempts of one worker by depth, and its bounds.
@@ -48,15 +50,15 @@ impl DepthRoom {
 
 impl WorkerState {
     /// Returns true if the depth of a task has room for it. Otherwise its earmark would hold up the children.
-    pub(in crate::master) fn has_room_at_depth(&self, need: &Need) -> bool {
-        DepthRoom::of(self).is_none_or(|room| !room.closed().contains(need.depth))
+    pub(in crate::master) fn has_room_at_depth(&self, requirements: &Requirements) -> bool {
+        DepthRoom::of(self).is_none_or(|room| !room.closed().contains(requirements.depth))
     }
 }
 
 impl Depths {
     /// Refuses a task of one of these depths.
-    pub(super) fn check(self, need: &Need) -> Result<(), Unfit> {
-        Unfit::DEPTH.unless(!self.contains(need.depth))
+    pub(super) fn check(self, requirements: &Requirements) -> Result<(), Unfit> {
+        Unfit::DEPTH.unless(!self.contains(requirements.depth))
     }
 
     pub(in crate::master) fn contains(self, depth: Depth) -> bool {
@@ -65,8 +67,8 @@ impl Depths {
 }
 
 /// Names the attempts of the same depth, and the deeper ones for which these may wait.
-pub(super) fn end(need: &Need, ledger: &Ledger) -> WaitEnd {
-    ledger.end_of(|holding| holding.takes_slot() && holding.need.depth >= need.depth)
+pub(super) fn end(requirements: &Requirements, ledger: &Ledger) -> WaitEnd {
+    ledger.end_of(|holding| holding.takes_slot() && holding.requirements.depth >= requirements.depth)
 }
 
 #[cfg(test)]

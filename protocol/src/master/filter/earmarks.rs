@@ -1,9 +1,11 @@
-//! The rule of earmarks: a task delays none for which resources are kept. `resources` makes the earmarks.
+//! The filter rule for earmarks: a task must not delay another task for which the worker's resources are reserved.
+//!
+//! The module `resources` creates the earmarks.
 
-use super::{Applicant, Purpose};
-use crate::master::candidates::Ground;
+use super::{PlacementRequest, Purpose};
+use crate::master::candidates::ClusterView;
 use crate::master::resources::{Booking, Earmark, Outlook, collected_from};
-use crate::state::{Need, Resources, WorkerOffer};
+use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
@@ -16,17 +18,17 @@ pub(in crate::master) struct Spare<'a> {
 }
 
 impl<'a> Spare<'a> {
-    pub(in crate::master) fn of(node: NodeId, ground: Ground<'a>) -> Self {
+    pub(in crate::master) fn of(node: NodeId, cluster: ClusterView<'a>) -> Self {
         Self {
-            amounts: ground.workers.offers().spare(node).cloned().unwrap_or_default(),
-            earmarks: ground.workers.earmarks().in_force(node, ground.now).cloned().collect(),
+            amounts: cluster.workers.offers().spare(node).cloned().unwrap_or_default(),
+            earmarks: cluster.workers.earmarks().in_force(node, cluster.now).cloned().collect(),
             placed: Vec::new(),
         }
     }
 
-    pub(super) fn check(&self, task: &Applicant<'_>, now: ClusterTime) -> Result<(), Unfit> {
-        let passes = |end| self.in_the_way(task.wish.need, end).next().is_none();
-        match task.wish.time_limit.map(|limit| now + limit) {
+    pub(super) fn check(&self, task: &PlacementRequest<'_>, now: ClusterTime) -> Result<(), Unfit> {
+        let passes = |end| self.in_the_way(task.class.requirements, end).next().is_none();
+        match task.class.time_limit.map(|limit| now + limit) {
             end if task.purpose == Purpose::Collect || passes(end) => Ok(()),
             None if passes(Some(now)) => Err(Unfit::NO_TIME_LIMIT),
             _ => Err(Unfit::EARMARKED),
@@ -34,12 +36,13 @@ impl<'a> Spare<'a> {
     }
 
     /// Names the other tasks for which the worker keeps resources, and the time by which a task would have to end.
-    pub(super) fn end(&self, id: TaskId, task: &Applicant<'_>, ground: Ground<'_>) -> WaitEnd {
-        let end = task.wish.time_limit.map(|limit| ground.now + limit);
-        let starts = self.in_the_way(task.wish.need, end).filter_map(|earmark| earmark.latest_start);
-        let time = starts.min().filter(|&time| time > ground.now);
-        let tasks = self.binding(task.wish.need).map(|earmark| ground.workers.earmarks().task_of(earmark));
-        let tasks = tasks.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.need.kind.clone()));
+    pub(super) fn end(&self, id: TaskId, task: &PlacementRequest<'_>, cluster: ClusterView<'_>) -> WaitEnd {
+        let end = task.class.time_limit.map(|limit| cluster.now + limit);
+        let starts = self.in_the_way(task.class.requirements, end).filter_map(|earmark| earmark.latest_start);
+        let time = starts.min().filter(|&time| time > cluster.now);
+        let tasks = self.binding(task.class.requirements).map(|earmark| cluster.workers.earmarks().task_of(earmark));
+        let tasks =
+            tasks.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.requirements.kind.clone()));
         WaitEnd { time, ..WaitEnd::after(tasks) }
     }
 
@@ -50,10 +53,15 @@ impl<'a> Spare<'a> {
     }
 
     /// Returns true if `next` would take a resource that a task collects, and no older task has earmarked it (M9).
-    pub(in crate::master) fn is_contested(&self, free: &Resources, (id, need): (TaskId, &Need), next: &Need) -> bool {
+    pub(in crate::master) fn is_contested(
+        &self,
+        free: &Resources,
+        (id, requirements): (TaskId, &Requirements),
+        next: &Requirements,
+    ) -> bool {
         let mut left = free.clone();
         self.binding(next).for_each(|earmark| left -= &earmark.kept);
-        collected_from(&left, &need.resources).iter().any(|(name, amount)| {
+        collected_from(&left, &requirements.resources).iter().any(|(name, amount)| {
             left.get(name).saturating_sub(amount) < next.resources.get(name)
                 && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
         })
@@ -62,15 +70,15 @@ impl<'a> Spare<'a> {
     /// Keeps resources of a worker for a task, and returns them.
     pub(in crate::master) fn earmark(
         &mut self,
-        (id, need): (TaskId, &Need),
+        (id, requirements): (TaskId, &Requirements),
         node: NodeId,
         offer: &WorkerOffer,
-        ground: Ground<'_>,
+        cluster: ClusterView<'_>,
     ) -> Resources {
         let (mut earmark, outlook) =
-            (Earmark::new(id, Resources::default()), Outlook::new(offer, &ground.workers[&node].ledger, &self.placed));
-        earmark.update(&need.resources, &self.earmarks, &outlook);
-        if !ground.workers.earmarks().are_spare {
+            (Earmark::new(id, Resources::default()), Outlook::new(offer, &cluster.workers[&node].ledger, &self.placed));
+        earmark.update(&requirements.resources, &self.earmarks, &outlook);
+        if !cluster.workers.earmarks().are_spare {
             earmark.withhold(&mut self.amounts);
         }
         let kept = earmark.kept.clone();
@@ -78,11 +86,11 @@ impl<'a> Spare<'a> {
         kept
     }
 
-    fn binding(&self, need: &Need) -> impl Iterator<Item = &Earmark> {
-        self.earmarks.iter().filter(move |earmark| earmark.binds(need.depth))
+    fn binding(&self, requirements: &Requirements) -> impl Iterator<Item = &Earmark> {
+        self.earmarks.iter().filter(move |earmark| earmark.binds(requirements.depth))
     }
 
-    fn in_the_way(&self, need: &Need, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
-        self.binding(need).filter(move |earmark| !earmark.lets_pass((end, &need.resources)))
+    fn in_the_way(&self, requirements: &Requirements, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
+        self.binding(requirements).filter(move |earmark| !earmark.lets_pass((end, &requirements.resources)))
     }
 }

@@ -1,6 +1,10 @@
-//! The rule of isolation: nothing begins beside a task under which workers have died. `placement` chooses its worker.
+//! The filter rule for isolation: no task starts beside a suspect, which is a task under which several workers have
+//! died.
+//!
+//! If the worker dies again during this **trial**, the suspect is the likely cause. `placement` chooses the worker for
+//! it.
 
-use super::Applicant;
+use super::PlacementRequest;
 use crate::master::live_tasks::LiveTasks;
 use crate::types::{ClusterTime, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
@@ -23,8 +27,8 @@ pub(in crate::master) struct Trial {
 }
 
 impl Isolation {
-    pub(super) fn check(&self, task: &Applicant<'_>) -> Result<(), Unfit> {
-        Unfit::ISOLATION.unless(self.bars_all.is_none() && (!task.wish.is_isolated || self.bars_suspects.is_none()))
+    pub(super) fn check(&self, task: &PlacementRequest<'_>) -> Result<(), Unfit> {
+        Unfit::ISOLATION.unless(self.bars_all.is_none() && (!task.class.is_isolated || self.bars_suspects.is_none()))
     }
 
     pub(super) fn end(&self, live_tasks: &LiveTasks) -> WaitEnd {

@@ -1,36 +1,36 @@
-//! The filter: it decides if a worker gets a task, and otherwise gives the reason.
+//! The filter: it decides whether a worker may get a task, and gives the reason if not.
 //!
-//! A rule is one line in [`Candidates::admit`], one code in [`Unfit`], and the end of its reason in
-//! [`Candidates::end_of`].
+//! Each rule consists of one line in [`Candidates::admit`], one code in [`Unfit`], and one case in
+//! [`Candidates::end_of`], which tells when that reason will stop applying.
 //!
 //! # Invariants
 //!
-//! * Every grant has passed [`Candidates::admit`]. The indexes only choose which workers are asked first.
-//! * During one placement, a worker's rank for an applicant never improves, and a refusal stays.
+//! * Every grant has passed [`Candidates::admit`]. The indexes only determine which workers are checked first.
+//! * During one placement, a worker's rank for a request never improves, and a rejected worker stays rejected.
 
 mod blame;
 mod depths;
 mod earmarks;
 mod isolation;
-mod keepers;
+mod resource_holders;
 
 pub(super) use self::blame::{Blame, Suspicion};
 pub(super) use self::depths::{DepthRoom, Depths};
 pub(super) use self::earmarks::Spare;
 pub(super) use self::isolation::{Isolation, Trial};
-pub(super) use self::keepers::Keepers;
+pub(super) use self::resource_holders::ResourceHolders;
 use super::candidates::Candidates;
 use super::ledger::Holding;
-use super::live_tasks::Wish;
-use super::offer_index::Standing;
-use crate::state::{GpuSet, Need};
+use super::live_tasks::TaskClassRef;
+use super::offer_index::LoadRank;
+use crate::state::{GpuSet, Requirements};
 use crate::types::{NodeId, TaskId};
 use crate::waits::{Unfit, WaitEnd};
 
-/// A task that asks for a worker, or all tasks of one demand.
+/// A task that asks for a worker, or all tasks of one task class.
 #[derive(Clone, Copy)]
-pub(super) struct Applicant<'a> {
-    pub(super) wish: Wish<'a>,
+pub(super) struct PlacementRequest<'a> {
+    pub(super) class: TaskClassRef<'a>,
     pub(super) blame: Blame<'a>,
     pub(super) purpose: Purpose,
 }
@@ -45,52 +45,52 @@ pub(super) enum Purpose {
 
 /// The position of a worker among those that would take a task. The least one is the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
+pub(super) struct WorkerRank {
     pub(super) blame: Suspicion,
-    pub(super) standing: Standing,
+    pub(super) load_rank: LoadRank,
 }
 
-impl<'a> Applicant<'a> {
+impl<'a> PlacementRequest<'a> {
     /// Returns `None` if no worker passes [`Candidates::check_offer`]. `known` does, and usually spares a search.
-    pub(super) fn new(wish: Wish<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
-        Some(Self { wish, blame: Blame::new(wish, known, candidates)?, purpose: Purpose::Ordinary })
+    pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
+        Some(Self { class, blame: Blame::new(class, known, candidates)?, purpose: Purpose::Ordinary })
     }
 
     /// Returns a task whose earmark is complete.
-    pub(super) fn collecting(id: TaskId, need: &'a Need, candidates: &Candidates<'a>) -> Self {
-        let wish = candidates.ground().live_tasks.wish_of(id, need);
-        let blame = Blame::collecting(wish, candidates);
-        Self { wish: Wish::plain(need), blame, purpose: Purpose::Collect }
+    pub(super) fn collecting(id: TaskId, requirements: &'a Requirements, candidates: &Candidates<'a>) -> Self {
+        let class = candidates.cluster_view().live_tasks.class_ref_of(id, requirements);
+        let blame = Blame::collecting(class, candidates);
+        Self { class: TaskClassRef::plain(requirements), blame, purpose: Purpose::Collect }
     }
 }
 
 impl Candidates<'_> {
     /// Returns the rank of a worker for a task, or the first rule that refuses it.
-    pub(super) fn admit(&mut self, task: &Applicant<'_>, node: NodeId) -> Result<Rank, Unfit> {
-        let (ground, need) = (self.ground(), task.wish.need);
+    pub(super) fn admit(&mut self, task: &PlacementRequest<'_>, node: NodeId) -> Result<WorkerRank, Unfit> {
+        let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
         // Prefetched tasks would take every slot that becomes free.
-        let may_prefetch = self.may_prefetch && !ground.workers.earmarks().has(node);
+        let may_prefetch = self.may_prefetch && !cluster.workers.earmarks().has(node);
 
-        self.check_offer(need, node)?;
+        self.check_offer(requirements, node)?;
         let worker = self.meet(node);
-        let standing = worker.check_slot(&need.kind, may_prefetch)?;
+        let load_rank = worker.check_slot(&requirements.kind, may_prefetch)?;
         worker.isolation.check(task)?;
-        standing.closed.check(need)?;
-        if !need.resources.is_empty() {
-            worker.check_resources(&need.resources)?;
-            Unfit::DEPTH.unless(worker.free.covers(&worker.keepers.with_margin(need).resources))?;
-            worker.spare.check(task, ground.now)?;
+        load_rank.closed.check(requirements)?;
+        if !requirements.resources.is_empty() {
+            worker.check_resources(&requirements.resources)?;
+            Unfit::DEPTH.unless(worker.free.covers(&worker.resource_holders.with_margin(requirements).resources))?;
+            worker.spare.check(task, cluster.now)?;
         }
         let (blame, _) = task.blame.check(worker)?;
-        Ok(Rank { blame, standing })
+        Ok(WorkerRank { blame, load_rank })
     }
 
     /// Takes the GPUs on which a task was admitted, if its grant names any. It must precede [`Self::take`].
-    pub(super) fn take_gpus(&mut self, node: NodeId, id: TaskId, need: &Need) -> GpuSet {
-        if need.resources.gpus == 0 {
+    pub(super) fn take_gpus(&mut self, node: NodeId, id: TaskId, requirements: &Requirements) -> GpuSet {
+        if requirements.resources.gpus == 0 {
             return GpuSet::NONE;
         }
-        let blame = Blame::new(self.ground().live_tasks.wish_of(id, need), Some(node), self);
+        let blame = Blame::new(self.cluster_view().live_tasks.class_ref_of(id, requirements), Some(node), self);
         let worker = self.meet(node);
         let (_, gpus) = blame.and_then(|blame| blame.check(worker).ok()).unwrap_or_default();
         worker.new_gpus = worker.new_gpus | gpus;
@@ -98,38 +98,38 @@ impl Candidates<'_> {
     }
 
     /// Applies the rules that do not depend on the load of a worker.
-    pub(super) fn check_offer(&self, need: &Need, node: NodeId) -> Result<(), Unfit> {
-        let workers = self.ground().workers;
+    pub(super) fn check_offer(&self, requirements: &Requirements, node: NodeId) -> Result<(), Unfit> {
+        let workers = self.cluster_view().workers;
         if let Some(offer) = workers.offers().offer(node) {
-            need.check(offer)?;
+            requirements.check(offer)?;
             return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());
         }
         // The index has every reachable worker that offers slots and is not drained.
         if let Some(worker) = workers.get(&node)
             && let Some(session) = &worker.session
         {
-            Unfit::check_offer(need, &session.offer, workers.is_drained(node, worker))?;
+            Unfit::check_offer(requirements, &session.offer, workers.is_drained(node, worker))?;
         }
         Err(Unfit::UNREACHABLE)
     }
 
     /// Returns the end of a reason that [`Self::admit`] has given.
-    pub(super) fn end_of(&mut self, unfit: Unfit, id: TaskId, task: &Applicant<'_>, node: NodeId) -> WaitEnd {
-        let (ground, need) = (self.ground(), task.wish.need);
-        let worker = &ground.workers[&node];
+    pub(super) fn end_of(&mut self, unfit: Unfit, id: TaskId, task: &PlacementRequest<'_>, node: NodeId) -> WaitEnd {
+        let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
+        let worker = &cluster.workers[&node];
         match unfit {
             Unfit::UNREACHABLE | Unfit::HANDED_BACK => WaitEnd::at(worker.session.as_ref().map(|it| it.deadline)),
             Unfit::SLOTS_TAKEN => worker.ledger.end_of(Holding::takes_slot),
-            Unfit::ISOLATION => self.meet(node).isolation.end(ground.live_tasks),
-            Unfit::DEPTH => depths::end(need, &worker.ledger),
+            Unfit::ISOLATION => self.meet(node).isolation.end(cluster.live_tasks),
+            Unfit::DEPTH => depths::end(requirements, &worker.ledger),
             Unfit::IN_USE | Unfit::PARENTS => {
                 let free = &self.meet(node).free;
-                let lacking = || need.resources.iter().filter(|&(name, asked)| free.get(name) < asked);
-                worker
-                    .ledger
-                    .end_of(|it| it.has_resources() && lacking().any(|(name, _)| it.need.resources.get(name) > 0))
+                let lacking = || requirements.resources.iter().filter(|&(name, asked)| free.get(name) < asked);
+                worker.ledger.end_of(|it| {
+                    it.has_resources() && lacking().any(|(name, _)| it.requirements.resources.get(name) > 0)
+                })
             }
-            Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.meet(node).spare.end(id, task, ground),
+            Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.meet(node).spare.end(id, task, cluster),
             Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, self.meet(node)),
             _ => WaitEnd::new(),
         }

@@ -3,27 +3,26 @@
 use std::collections::BTreeSet;
 
 use super::LiveTasks;
-use super::demand::{Demand, Rank, Wish};
+use super::task_class::{TaskClass, TaskClassRef, TaskRank};
 use crate::master::order::ReadyTasks;
-use crate::state::{Need, WorkerOffer};
+use crate::state::{Requirements, WorkerOffer};
 
 impl LiveTasks {
-    /// Returns the ready tasks by demand. Isolated ones and those of paused kinds are not included, and neither are
+    /// Returns the ready tasks by task class. Isolated ones and those of paused kinds are not included, and neither are
     /// most of those that no worker with one of these offers can run. If there are very many tenants, some of them are
     /// included, from `tenant` on.
     pub(in crate::master) fn ready<'a>(
         &'a self,
         offers: &[&'a WorkerOffer],
         tenant: &str,
-    ) -> impl Iterator<Item = (Wish<'a>, ReadyTasks<'a>)> + use<'a> {
+    ) -> impl Iterator<Item = (TaskClassRef<'a>, ReadyTasks<'a>)> + use<'a> {
         let offers = offers.iter().copied();
-        let fresh = self
-            .fresh
-            .for_workers(offers.clone(), tenant)
-            .into_iter()
-            .map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
+        let fresh =
+            self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(requirements, queue)| {
+                (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken))
+            });
         let others = self.ready_again(offers, tenant).into_iter();
-        fresh.chain(others.map(|(demand, ranks)| (demand.wish(), ReadyTasks::Returned(ranks))))
+        fresh.chain(others.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
     }
 
     /// Returns true if a hook may be ready.
@@ -31,21 +30,28 @@ impl LiveTasks {
         self.fresh.has_hooks() || !self.hooks.is_empty()
     }
 
-    /// Returns the ready hooks like [`LiveTasks::ready`], for a limited number of demands.
-    pub(in crate::master) fn ready_hooks(&self) -> impl Iterator<Item = (Wish<'_>, ReadyTasks<'_>)> {
-        let fresh = self.fresh.hooks().map(|(need, queue)| (Wish::plain(need), ReadyTasks::Fresh(queue, &self.taken)));
-        let others = self.hooks.iter().map(|demand| (demand.wish(), ReadyTasks::Returned(&self.ready[demand])));
-        let visited = fresh.take(Need::VISITED_MAX).chain(others.take(Need::VISITED_MAX));
-        visited.filter(|(wish, _)| !wish.is_isolated && !self.pauses().is_paused(&wish.need.kind))
+    /// Returns the ready hooks like [`LiveTasks::ready`], for a limited number of task classes.
+    pub(in crate::master) fn ready_hooks(&self) -> impl Iterator<Item = (TaskClassRef<'_>, ReadyTasks<'_>)> {
+        let fresh = self
+            .fresh
+            .hooks()
+            .map(|(requirements, queue)| (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken)));
+        let others = self.hooks.iter().map(|class| (class.to_ref(), ReadyTasks::Returned(&self.ready[class])));
+        let visited = fresh.take(Requirements::VISITED_MAX).chain(others.take(Requirements::VISITED_MAX));
+        visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
-    /// Returns a need for each beginning that [`LiveTasks::ready`] finds only with an offer.
-    pub(in crate::master) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
-        let seek = move |need: Need| {
-            let begin = Demand::plain(need);
-            self.ready.range(begin..).next().filter(|(demand, _)| !demand.is_isolated).map(|(demand, _)| &demand.need)
+    /// Returns one set of requirements for each beginning that [`LiveTasks::ready`] finds only with an offer.
+    pub(in crate::master) fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
+        let seek = move |requirements: Requirements| {
+            let begin = TaskClass::plain(requirements);
+            self.ready
+                .range(begin..)
+                .next()
+                .filter(|(class, _)| !class.is_isolated)
+                .map(|(class, _)| &class.requirements)
         };
-        self.fresh.searched_needs().chain(Need::searched(self.ready.len(), seek))
+        self.fresh.searched_requirements().chain(Requirements::searched(self.ready.len(), seek))
     }
 
     /// Returns the ready tasks that have had an attempt, like [`LiveTasks::ready`].
@@ -53,28 +59,31 @@ impl LiveTasks {
         &'a self,
         offers: impl Iterator<Item = &'a WorkerOffer>,
         tenant: &str,
-    ) -> Vec<(&'a Demand, &'a BTreeSet<Rank>)> {
-        if self.ready.len() <= Need::VISITED_MAX {
-            let others = self.ready.iter().take_while(|(demand, _)| !demand.is_isolated);
-            return others.filter(|(demand, _)| !self.is_paused(demand)).collect();
+    ) -> Vec<(&'a TaskClass, &'a BTreeSet<TaskRank>)> {
+        if self.ready.len() <= Requirements::VISITED_MAX {
+            let others = self.ready.iter().take_while(|(class, _)| !class.is_isolated);
+            return others.filter(|(class, _)| !self.is_paused(class)).collect();
         }
-        let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
-        let demands = move |need: Need| {
-            let begin = Demand::plain(need);
-            let others = self.ready.range(begin..).take_while(|(demand, _)| !demand.is_isolated);
-            others.map(|entry| (&entry.0.need, entry)).filter(move |(need, _)| self.fresh.may_start(need))
+        let beginnings =
+            Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
+        let classes = move |requirements: Requirements| {
+            let begin = TaskClass::plain(requirements);
+            let others = self.ready.range(begin..).take_while(|(class, _)| !class.is_isolated);
+            others
+                .map(|entry| (&entry.0.requirements, entry))
+                .filter(move |(requirements, _)| self.fresh.may_start(requirements))
         };
-        beginnings.flat_map(|beginning| Need::visit(beginning, tenant, demands)).collect()
+        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, classes)).collect()
     }
 
-    /// Returns the ready suspects that wait for a worker on which nothing else begins, by demand.
-    pub(in crate::master) fn isolated(&self) -> impl Iterator<Item = (&Demand, &BTreeSet<Rank>)> {
-        let isolated = self.ready.iter().rev().take_while(|(demand, _)| demand.is_isolated);
-        isolated.filter(move |(demand, _)| !self.is_paused(demand))
+    /// Returns the ready suspects that wait for a worker on which nothing else begins, by task class.
+    pub(in crate::master) fn isolated(&self) -> impl Iterator<Item = (&TaskClass, &BTreeSet<TaskRank>)> {
+        let isolated = self.ready.iter().rev().take_while(|(class, _)| class.is_isolated);
+        isolated.filter(move |(class, _)| !self.is_paused(class))
     }
 
-    fn is_paused(&self, demand: &Demand) -> bool {
-        self.pauses().is_paused(&demand.need.kind)
+    fn is_paused(&self, class: &TaskClass) -> bool {
+        self.pauses().is_paused(&class.requirements.kind)
     }
 
     /// Returns true if any task is in a queue, even if its grant is in flight.
@@ -87,16 +96,17 @@ impl LiveTasks {
         !self.ready.is_empty() || self.fresh.len() > self.taken.len()
     }
 
-    /// Returns true if tasks with this need are ready and were not placed. Their remaining retries do not matter.
-    pub(in crate::master) fn has_ready(&self, need: &Need) -> bool {
+    /// Returns true if tasks with these requirements are ready and were not placed. Their remaining retries do not
+    /// matter.
+    pub(in crate::master) fn has_ready(&self, requirements: &Requirements) -> bool {
         if !self.has_queues() {
             return false;
         }
         [false, true].into_iter().any(|is_last_try| {
-            let need = Need { is_last_try, ..need.clone() };
-            let fresh = self.fresh.queue(&need).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
+            let requirements = Requirements { is_last_try, ..requirements.clone() };
+            let fresh = self.fresh.queue(&requirements).map(|queue| ReadyTasks::Fresh(queue, &self.taken));
             let is_fresh = fresh.is_some_and(|tasks| tasks.ranks().next().is_some());
-            is_fresh || self.ready.contains_key(&Demand::plain(need))
+            is_fresh || self.ready.contains_key(&TaskClass::plain(requirements))
         })
     }
 }
@@ -106,7 +116,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::state::{LiveTask, Setbacks, TaskSpec};
+    use crate::state::{FailureHistory, LiveTask, TaskSpec};
     use crate::types::{ClusterTime, NodeId, TaskId};
 
     #[test]
@@ -123,7 +133,7 @@ mod tests {
                 attempts: 1,
                 not_before,
                 assigned: None,
-                setbacks: None,
+                failure_history: None,
             };
             live_tasks.insert(task, not_before);
         };
@@ -146,8 +156,11 @@ mod tests {
         let (mut live_tasks, now) = (LiveTasks::default(), ClusterTime(1_000_000));
         for id in 1..=200 {
             let spec = Arc::new(TaskSpec::new("a", ""));
-            let setbacks =
-                Some(Box::new(Setbacks { failures: 1, failed_on: vec![NodeId(id).into()], ..Setbacks::default() }));
+            let failure_history = Some(Box::new(FailureHistory {
+                failures: 1,
+                failed_on: vec![NodeId(id).into()],
+                ..FailureHistory::default()
+            }));
             let not_before = ClusterTime(1);
             live_tasks.insert(
                 LiveTask {
@@ -157,7 +170,7 @@ mod tests {
                     attempts: 1,
                     not_before,
                     assigned: None,
-                    setbacks,
+                    failure_history,
                 },
                 now,
             );

@@ -1,20 +1,20 @@
 //! The placement of failure hooks, which must not wait behind the work that they report on (M13).
 //!
-//! A worker that runs no hook takes one out of turn. Further hooks wait like other tasks, so a flood of failures takes at
-//! most one slot of each worker from more urgent work.
+//! A worker that is not running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a
+//! flood of failures takes at most one slot of each worker from more urgent work.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{Placement, isolate, pick};
 use crate::access::EXEC;
-use crate::master::candidates::{Candidates, Choice, Ground};
-use crate::master::filter::Applicant;
-use crate::master::live_tasks::Wish;
+use crate::master::candidates::{Candidates, ClusterView, WorkerSearch};
+use crate::master::filter::PlacementRequest;
+use crate::master::live_tasks::TaskClassRef;
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::AGED_EVERY;
-use crate::state::{Depth, Need};
+use crate::state::{Depth, Requirements};
 use crate::types::{NodeId, TaskId};
 
 /// The slot that a hook gets out of turn.
@@ -28,58 +28,64 @@ pub(in crate::master) enum HookSlot {
 
 impl HookSlot {
     /// Returns true if such a hook may use this slot. One with resources also competes for them before other tasks.
-    fn suits(self, need: &Need) -> bool {
+    fn suits(self, requirements: &Requirements) -> bool {
         match self {
-            Self::Next => need.kind != EXEC || !need.resources.is_empty(),
-            Self::Extra => need.kind == EXEC,
+            Self::Next => requirements.kind != EXEC || !requirements.resources.is_empty(),
+            Self::Extra => requirements.kind == EXEC,
         }
     }
 }
 
 /// Places at most `limit` of the hooks that get such a slot.
-pub(in crate::master) fn place(ground: Ground<'_>, slot: HookSlot, limit: usize) -> Vec<Placement> {
-    let mut candidates = Candidates::new(ground);
-    isolate(ground, &mut candidates, 0);
-    candidates.may_prefetch = ground.live_tasks.isolated().next().is_none();
-    let mut queues = Vec::from_iter(ground.live_tasks.ready_hooks().filter(|(wish, _)| slot.suits(wish.need)));
+pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<Placement> {
+    let mut candidates = Candidates::new(cluster);
+    isolate(cluster, &mut candidates, 0);
+    candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
+    let mut queues =
+        Vec::from_iter(cluster.live_tasks.ready_hooks().filter(|(class, _)| slot.suits(class.requirements)));
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
     let (mut placements, mut served) = (Vec::new(), BTreeSet::new());
-    for (wish, tasks) in queues {
+    for (class, tasks) in queues {
         for (Reverse(priority), _, task) in tasks.ranks().take(limit - placements.len()) {
-            let wish = Wish { time_limit: ground.live_tasks.time_limit(task, priority, wish.need), ..wish };
+            let class =
+                TaskClassRef { time_limit: cluster.live_tasks.time_limit(task, priority, class.requirements), ..class };
             let found = match slot {
-                HookSlot::Next => find_next_slot(wish, task, &mut candidates),
-                HookSlot::Extra => find_extra_slot(wish, &served, &mut candidates),
+                HookSlot::Next => find_next_slot(class, task, &mut candidates),
+                HookSlot::Extra => find_extra_slot(class, &served, &mut candidates),
             };
             let Some(node) = found.filter(|&node| served.insert(node)) else { break };
-            placements.push(Placement::take(&mut candidates, node, task, priority, wish.need));
+            placements.push(Placement::take(&mut candidates, node, task, priority, class.requirements));
         }
     }
     placements
 }
 
-fn find_next_slot<'a>(wish: Wish<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
-    let node = pick(&mut Choice::new(wish, candidates)?, task, std::iter::empty, candidates)?;
-    let worker = &candidates.ground().workers[&node];
+fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
+    let node = pick(&mut WorkerSearch::new(class, candidates)?, task, std::iter::empty, candidates)?;
+    let worker = &candidates.cluster_view().workers[&node];
     // Endless hooks would otherwise starve the other tasks of a worker with one slot.
     let is_turn_of_others = (worker.hooks_in_a_row + 1).is_multiple_of(AGED_EVERY.into());
     (!worker.has_hook() && !is_turn_of_others).then_some(node)
 }
 
-fn find_extra_slot<'a>(wish: Wish<'a>, served: &BTreeSet<NodeId>, candidates: &mut Candidates<'a>) -> Option<NodeId> {
-    let (need, index) = (wish.need, candidates.ground().workers.with_extra_slot()?);
-    let task = Applicant::new(wish, None, candidates)?;
+fn find_extra_slot<'a>(
+    class: TaskClassRef<'a>,
+    served: &BTreeSet<NodeId>,
+    candidates: &mut Candidates<'a>,
+) -> Option<NodeId> {
+    let (requirements, index) = (class.requirements, candidates.cluster_view().workers.with_extra_slot()?);
+    let task = PlacementRequest::new(class, None, candidates)?;
     let admits = |&node: &NodeId| {
-        if served.contains(&node) || !candidates.fits(node, need) {
+        if served.contains(&node) || !candidates.fits(node, requirements) {
             return false;
         }
         candidates.open_extra_slot(node);
         candidates.admit(&task, node).is_ok()
     };
-    if need.resources.is_empty() {
-        index.narrowest(need)?.workers().find(admits)
+    if requirements.resources.is_empty() {
+        index.narrowest(requirements)?.workers().find(admits)
     } else {
-        index.with_spare(need)?.find(admits)
+        index.with_spare(requirements)?.find(admits)
     }
 }
 
@@ -92,8 +98,8 @@ impl WorkerState {
     }
 
     /// Counts a grant for the row of hooks.
-    pub(in crate::master) fn count_grant(&mut self, need: &Need) {
-        self.hooks_in_a_row = if need.depth == Depth::HOOK { self.hooks_in_a_row + 1 } else { 0 };
+    pub(in crate::master) fn count_grant(&mut self, requirements: &Requirements) {
+        self.hooks_in_a_row = if requirements.depth == Depth::HOOK { self.hooks_in_a_row + 1 } else { 0 };
     }
 
     fn has_hook(&self) -> bool {

@@ -1,13 +1,18 @@
-//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are kept (M8).
+//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved (M8).
 //!
-//! The time limits of a worker's attempts give the **latest start** of an earmark. Another task passes if its limit ends
-//! by then, or if it leaves enough at that time. While an attempt without a limit is in the way, any task with a limit
-//! passes. No further such attempt begins, so the time becomes known when these have ended.
+//! The time limits of a worker's attempts determine the **latest start** of an earmark: the time by which its resources
+//! are certainly free. Another task may start if its own time limit ends by then, or if it leaves enough resources at
+//! that time. For example, if the latest start is in 10 minutes, a task with a limit of 5 minutes may use the reserved
+//! CPUs.
+//!
+//! While an attempt without a time limit is in the way, the latest start is unknown, and any task with a time limit may
+//! start. No further attempt without a limit takes the reserved resources, so the time becomes known when the current
+//! ones have finished.
 //!
 //! # Invariants
 //!
-//! * The kept amounts shrink only with the margin of a keeper (M14). Otherwise, a task that borrows a collected GPU would
-//!   release the processors.
+//! * The reserved amounts shrink only when the margin of a resource holder does (M14). Otherwise, a task that borrows a
+//!   collected GPU would make the earmark release its CPUs.
 
 use crate::master::ledger::{Holding, Ledger, Stage};
 use crate::mutants::{Bug, is_on};
@@ -100,7 +105,7 @@ impl<'a> Outlook<'a> {
     /// Reads a ledger, and the grants that it does not have yet.
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a Ledger, placed: &[Booking<'a>]) -> Self {
         let end = |it: &Holding| if it.stage == Stage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
-        let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.need.resources));
+        let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
         let mut ends: Vec<_> = held.chain(placed.iter().copied()).filter_map(|(end, it)| Some((end?, it))).collect();
         ends.sort_by_key(|&(end, _)| end);
         Self { offer, used: placed.iter().map(|it| it.1).chain([ledger.resources()]).sum(), ends }

@@ -1,32 +1,35 @@
-//! Earmarks: resources of a worker that are kept for a waiting task, so that smaller ones cannot starve it.
+//! Earmarks: reservations of a worker's resources for a waiting task, so that smaller tasks cannot starve it.
 //!
-//! A task collects its resources in one order: devices, then memory, then processors. It keeps those that it has, and
-//! the free part of the first that it lacks. So a task that waits for a GPU keeps no processor idle (M4).
+//! A task collects its resources in a fixed order: devices, then memory, then CPUs. It keeps the resources that it has
+//! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
+//! idle (M4).
 //!
-//! An earmark is **behind parents** if waiting parents hold what it lacks. Their children must run, so it is **weak**, like
-//! one that waits for `permits`: it holds up only tasks of the top depth, such as further parents (M5).
+//! An earmark is **behind parents** if waiting parents hold the resources that it lacks. Their children must be able to
+//! run, so such an earmark is **weak**: it blocks only tasks of the top depth, such as further parents (M5). The
+//! earmark of a task that waits for its permits is weak, too; see `permits`.
 //!
-//! A task under a limit gives its permits back while it is behind parents at every worker, because their children may
-//! need them. It is then in no queue, so the review earmarks a worker for it.
+//! A task under a limit returns its permits while it is behind parents at every worker, because their children may need
+//! the permits. The task is then in no queue and no placement sees it, so the periodic review of earmarks chooses a
+//! worker for it.
 //!
-//! Earmarks exist only in the master's memory. The next master makes them again before it lets a task overtake.
+//! Earmarks exist only in the master's memory. The next master creates them again before it lets a task overtake.
 //!
 //! # Invariants
 //!
 //! * The earmarks of a worker are served in their order, so they never wait for each other in a cycle.
-//! * An earmark ends with the grant of its task, or soon after the task could no longer start at that worker.
-//! * The periods of a task count from its first earmark, also if that one has ended.
+//! * An earmark ends when its task is granted, or soon after the task becomes unable to start at that worker.
+//! * The waiting periods of a task count from its first earmark, even if that earmark has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::backfill::{Earmark, Outlook};
-use crate::master::candidates::Ground;
-use crate::master::filter::Keepers;
+use crate::master::candidates::ClusterView;
+use crate::master::filter::ResourceHolders;
 use crate::master::machine::Master;
 use crate::master::offer_index::Group;
 use crate::mutants::{Bug, is_on};
-use crate::state::{Need, Resources};
+use crate::state::{Requirements, Resources};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
 /// All earmarks.
@@ -56,7 +59,7 @@ struct Earmarker {
 pub(in crate::master) struct WaitingTask {
     pub(in crate::master) id: TaskId,
     pub(in crate::master) priority: i32,
-    pub(in crate::master) need: Need,
+    pub(in crate::master) requirements: Requirements,
 }
 
 impl Earmarks {
@@ -65,7 +68,7 @@ impl Earmarks {
             self.by_task.entry(task.id).or_insert(Earmarker { task, since: now, nodes: Vec::new() });
         nodes.push(node);
         self.by_worker.entry(node).or_default().push(Earmark::new(task.id, kept));
-        self.by_job.extend(task.need.job.map(|job| (job, task.id)));
+        self.by_job.extend(task.requirements.job.map(|job| (job, task.id)));
     }
 
     /// Records whether a task waits for the permits that it has claimed.
@@ -95,7 +98,7 @@ impl Earmarks {
     /// Ends the earmarks of a task, and returns their workers.
     pub(in crate::master) fn remove(&mut self, id: TaskId) -> Vec<NodeId> {
         let Some(Earmarker { task, nodes, .. }) = self.by_task.remove(&id) else { return Vec::new() };
-        if let Some(job) = task.need.job {
+        if let Some(job) = task.requirements.job {
             self.by_job.remove(&(job, id));
         }
         nodes.iter().for_each(|&node| self.remove_at(node, id));
@@ -113,11 +116,16 @@ impl Earmarks {
     }
 
     /// Follows a change of a worker.
-    pub(in crate::master) fn update(&mut self, node: NodeId, outlook: &Outlook<'_>, keepers: &Keepers<'_>) {
+    pub(in crate::master) fn update(
+        &mut self,
+        node: NodeId,
+        outlook: &Outlook<'_>,
+        resource_holders: &ResourceHolders<'_>,
+    ) {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
         for index in 0..earmarks.len() {
             let (earlier, rest) = earmarks.split_at_mut(index);
-            let wanted = keepers.with_margin(&self.by_task[&rest[0].task].task.need);
+            let wanted = resource_holders.with_margin(&self.by_task[&rest[0].task].task.requirements);
             rest[0].update(&wanted.resources, earlier, outlook);
         }
     }
@@ -162,22 +170,22 @@ impl Earmarks {
     }
 }
 
-impl Ground<'_> {
+impl ClusterView<'_> {
     /// Returns true if such a task can start at a worker after attempts have ended there.
-    pub(in crate::master) fn can_collect(&self, node: NodeId, need: &Need) -> bool {
+    pub(in crate::master) fn can_collect(&self, node: NodeId, requirements: &Requirements) -> bool {
         let offer = self.workers.offers().offer(node);
-        offer.is_some_and(|offer| need.is_met_by(offer)) && self.workers[&node].has_room_at_depth(need)
+        offer.is_some_and(|offer| requirements.is_met_by(offer)) && self.workers[&node].has_room_at_depth(requirements)
     }
 
     /// Returns true if such a task can start at some worker, even if no waiting parent ends.
-    pub(super) fn can_collect_anywhere(&self, need: &Need) -> bool {
-        let mut nodes = self.workers.offers().narrowest(need).into_iter().flat_map(Group::workers);
-        nodes.any(|node| self.can_collect(node, need) && !self.is_behind_parents(node, need))
+    pub(super) fn can_collect_anywhere(&self, requirements: &Requirements) -> bool {
+        let mut nodes = self.workers.offers().narrowest(requirements).into_iter().flat_map(Group::workers);
+        nodes.any(|node| self.can_collect(node, requirements) && !self.is_behind_parents(node, requirements))
     }
 
-    fn is_behind_parents(&self, node: NodeId, need: &Need) -> bool {
+    fn is_behind_parents(&self, node: NodeId, requirements: &Requirements) -> bool {
         self.workers.offers().offer(node).is_some_and(|offer| {
-            let wanted = Keepers::new(offer, &self.workers[&node].ledger).with_margin(need);
+            let wanted = ResourceHolders::new(offer, &self.workers[&node].ledger).with_margin(requirements);
             offer.needs_parents_to_end(&wanted.resources)
         })
     }
@@ -192,8 +200,9 @@ impl Ground<'_> {
         let has_parents = |node: &NodeId| offers.offer(*node).is_some_and(|offer| !offer.held_by_parents.is_empty());
         let with_parents: Vec<NodeId> = offers.all().workers().filter(has_parents).collect();
         let earmark = |task: WaitingTask| {
-            let is_useful =
-                |&node: &NodeId| self.can_collect(node, &task.need) && earmarks.may_add(task.id, node, self.now);
+            let is_useful = |&node: &NodeId| {
+                self.can_collect(node, &task.requirements) && earmarks.may_add(task.id, node, self.now)
+            };
             Some((with_parents.iter().copied().find(is_useful)?, task))
         };
         blocked.filter_map(earmark).collect()
@@ -203,25 +212,29 @@ impl Ground<'_> {
 impl Master {
     /// Ends the earmarks whose tasks could not use them, and makes those that no placement makes.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
-        let (ground, jobs) = (self.ground(now), self.live_tasks.job_room());
-        let is_claimant = |WaitingTask { id, need, .. }: &WaitingTask| {
-            ground.live_tasks.fresh().priority_of_claimant(*id).is_some()
-                && ground.workers.earmarks().lacks_permits(*id)
-                && !ground.live_tasks.pauses().is_paused(&need.kind)
+        let (cluster, jobs) = (self.cluster_view(now), self.live_tasks.job_room());
+        let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
+            cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
+                && cluster.workers.earmarks().lacks_permits(*id)
+                && !cluster.live_tasks.pauses().is_paused(&requirements.kind)
         };
-        let may_start =
-            |task: &WaitingTask| (ground.live_tasks.may_earmark(task) || is_claimant(task)) && jobs.has(task.need.job);
+        let may_start = |task: &WaitingTask| {
+            (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && jobs.has(task.requirements.job)
+        };
         let (mut ended, mut useless) = (Vec::new(), Vec::new());
-        for Earmarker { task, nodes, .. } in ground.workers.earmarks().by_task.values() {
+        for Earmarker { task, nodes, .. } in cluster.workers.earmarks().by_task.values() {
             if may_start(task) {
                 useless.extend(
-                    nodes.iter().filter(|&&node| !ground.can_collect(node, &task.need)).map(|&node| (node, task.id)),
+                    nodes
+                        .iter()
+                        .filter(|&&node| !cluster.can_collect(node, &task.requirements))
+                        .map(|&node| (node, task.id)),
                 );
             } else {
                 ended.push(task.id);
             }
         }
-        let mut new = ground.earmarks_without_permits();
+        let mut new = cluster.earmarks_without_permits();
         new.retain(|(_, task)| may_start(task));
         // An earmark or a period may have ended.
         self.has_news |= !self.workers.earmarks().by_task.is_empty();

@@ -1,12 +1,13 @@
-//! The master's part in resources: it finds workers with enough of them, and keeps them for large tasks.
+//! The master's part in resources: it finds workers that have enough of them, and reserves them for large tasks.
 //!
-//! A worker's **free** resources are those that no attempt holds. Its **spare** resources are the free ones that the
-//! earmarks may leave to some task. A placement searches only those.
+//! A worker's **free** resources are those that no attempt holds. An **earmark** is a reservation of resources for one
+//! waiting task. The **spare** resources are the free resources that the earmarks may leave to some other task. A
+//! placement searches only the spare resources.
 //!
 //! # Invariants
 //!
-//! * The live and stopping attempts of a worker, and the grants in flight to it, count against its offer. The log
-//!   refuses a grant beyond it (M1), so a wrong count costs only time.
+//! * The running and stopping attempts of a worker, and the grants in flight to it, count against its offer. The
+//!   replicated state rejects a grant beyond the offer (M1), so a wrong count costs only time.
 //! * Nothing is indexed until a task asks for resources.
 
 mod backfill;

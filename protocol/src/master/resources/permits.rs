@@ -1,5 +1,8 @@
-//! The master's part in limits (M15). It reports the tasks without a worker whose permits others could use, and keeps
-//! the resources that such a task finds while the others have the permits.
+//! The master's part in limits. Rule M15 in `docs/internals/rules.md` has a worked example.
+//!
+//! A task under a limit gets its permits before it gets a worker. The master reports each task that has found no worker
+//! although other tasks could use its permits, so that the state can pass the permits on. If that task finds resources
+//! while the other tasks have the permits, the master earmarks the resources for it.
 
 use std::collections::BTreeSet;
 
@@ -43,9 +46,11 @@ impl Master {
             && let Some(node) = self.live_tasks.reserved_for(id)
             && let Some(worker) = self.workers.get(&node)
         {
-            let need = worker.ledger.iter().find(|it| it.task == Some(id)).map(|it| it.need.clone());
-            let Some(need) = need.filter(|need| !need.resources.is_empty()) else { return };
-            self.workers.earmark(node, WaitingTask { id, priority, need }, Resources::default());
+            let requirements = worker.ledger.iter().find(|it| it.task == Some(id)).map(|it| it.requirements.clone());
+            let Some(requirements) = requirements.filter(|requirements| !requirements.resources.is_empty()) else {
+                return;
+            };
+            self.workers.earmark(node, WaitingTask { id, priority, requirements }, Resources::default());
             self.workers.set_lacks_permits(id, true);
         }
     }

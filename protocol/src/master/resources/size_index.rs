@@ -1,4 +1,4 @@
-//! An index of workers by their spare GPUs, processors and memory.
+//! An index of workers by their spare GPUs, CPUs and memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ struct Alike {
     most_memory: u64,
 }
 
-/// The spare GPUs, processors and memory of the workers that no other worker surpasses. A full cluster has only a few.
+/// The spare GPUs, CPUs and memory of the workers that no other worker surpasses. A full cluster has only a few.
 pub(in crate::master) struct LargestGaps(Vec<[u64; 3]>);
 
 impl SizeIndex {

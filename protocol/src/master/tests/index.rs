@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::dice::Dice;
-use crate::master::candidates::{Candidates, Choice, Ground};
+use crate::master::candidates::{Candidates, ClusterView, WorkerSearch};
 use crate::master::faults::Faults;
 use crate::master::ledger::{Holder, Holding, Stage};
-use crate::master::live_tasks::{LiveTasks, Wish};
+use crate::master::live_tasks::{LiveTasks, TaskClassRef};
 use crate::master::worker_state::{Route, WorkerState};
 use crate::master::worker_table::WorkerTable;
-use crate::state::{Failing, FailingScope, Need, NodeSession, Pauses, WorkerOffer};
+use crate::state::{Failing, FailingScope, NodeSession, Pauses, Requirements, WorkerOffer};
 
 #[test]
 fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
@@ -25,8 +25,8 @@ fn the_index_chooses_the_same_workers_as_a_walk_over_all() {
             (0..3).for_each(|_| change(dice, &mut workers, &mut faults, now));
             workers.set_pauses(pauses);
             workers.refresh(now);
-            let ground = Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now };
-            placed += compare(dice, Walk { ground, pauses, taken: Vec::new() }, seed);
+            let cluster = ClusterView { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now };
+            placed += compare(dice, Walk { cluster, pauses, taken: Vec::new() }, seed);
 
             let has_expired = |node: &NodeId| workers[node].session.as_ref().is_some_and(|it| it.deadline < now);
             let expired: BTreeSet<NodeId> = workers.keys().copied().filter(has_expired).collect();
@@ -51,76 +51,86 @@ fn a_task_is_placed_without_a_look_at_thousands_of_idle_workers() {
     let (now, faults, mut live_tasks) = (ClusterTime(1), Faults::default(), LiveTasks::default());
     workers.refresh(now);
     let pinned = TaskSpec { needs: [("name".to_owned(), "n2999".to_owned())].into(), ..echo() };
-    assert_eq!(workers.offers().narrowest(&Need::of(&pinned)).unwrap().size(), 1);
+    assert_eq!(workers.offers().narrowest(&Requirements::of(&pinned)).unwrap().size(), 1);
 
     let mut bench = Bench::new();
-    let unserved = (0..Need::VISITED_MAX).map(|number| TaskSpec::new(format!("a{number}"), ""));
+    let unserved = (0..Requirements::VISITED_MAX).map(|number| TaskSpec::new(format!("a{number}"), ""));
     bench.submit_all(unserved.chain([echo(), pinned]).collect());
     live_tasks.renew_fresh(bench.state.waiting_tasks());
-    let need = Need::of(&echo());
+    let requirements = Requirements::of(&echo());
     let mut candidates =
-        Candidates::new(Ground { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now });
+        Candidates::new(ClusterView { live_tasks: &live_tasks, workers: &workers, faults: &faults, own: OWN, now });
     let sample: Vec<&str> = candidates.sample_offers().into_iter().map(|offer| offer.label.as_str()).collect();
     assert_eq!(sample, ["n2", "n2999"]);
-    let wish = Wish { need: &need, time_limit: None, avoids: &[], is_choosy: false, is_isolated: false };
-    let mut choice = Choice::new(wish, &candidates).unwrap();
-    assert_eq!((choice.pick(&mut candidates), candidates.compared()), (Some(B), 1));
+    let class = TaskClassRef {
+        requirements: &requirements,
+        time_limit: None,
+        avoids: &[],
+        must_avoid: false,
+        is_isolated: false,
+    };
+    let mut search = WorkerSearch::new(class, &candidates).unwrap();
+    assert_eq!((search.pick(&mut candidates), candidates.compared()), (Some(B), 1));
 }
 
 /// A placement that looks at every worker for every task.
 struct Walk<'a> {
-    ground: Ground<'a>,
+    cluster: ClusterView<'a>,
     pauses: &'a Pauses,
     taken: Vec<NodeId>,
 }
 
 impl Walk<'_> {
-    fn pick(&self, wish: Wish<'_>) -> Option<NodeId> {
-        let Ground { workers, faults, now, .. } = self.ground;
+    fn pick(&self, class: TaskClassRef<'_>) -> Option<NodeId> {
+        let ClusterView { workers, faults, now, .. } = self.cluster;
         let (mut best, mut free) = ((true, true), Vec::new());
         for (&node, worker) in workers.iter() {
             let Some(NodeSession { offer, .. }) = worker.present(now) else { continue };
             let (at, slots) = (worker.location(node), offer.slots as usize);
-            if slots == 0 || !wish.need.is_met_by(offer) || self.pauses.is_drained(node) || self.pauses.is_drained(at) {
+            if slots == 0
+                || !class.requirements.is_met_by(offer)
+                || self.pauses.is_drained(node)
+                || self.pauses.is_drained(at)
+            {
                 continue;
             }
-            let fault = faults.of(wish.need).and_then(|it| it.places.get(&node.into()));
-            let suspicion = (fault.is_some(), wish.avoids.contains(&node.into()));
+            let fault = faults.of(class.requirements).and_then(|it| it.places.get(&node.into()));
+            let suspicion = (fault.is_some(), class.avoids.contains(&node.into()));
             best = best.min(suspicion);
             let load = worker.ledger.load() + self.taken.iter().filter(|&&other| other == node).count();
             if worker.is_full || load >= slots {
                 continue;
             }
-            let is_due = !wish.need.is_last_try && fault.is_some_and(|it| it.next_probe() <= Some(now));
+            let is_due = !class.requirements.is_last_try && fault.is_some_and(|it| it.next_probe() <= Some(now));
             // All numbers of slots divide 60.
             free.push((suspicion, 60 * load / slots, at == OWN, node, is_due));
         }
         free.retain(|&(suspicion @ (is_failing, is_tried), .., node, is_due)| {
-            let waits = is_tried && wish.is_choosy && suspicion > best;
+            let waits = is_tried && class.must_avoid && suspicion > best;
             !waits && (!is_failing || best.0 || (is_due && !self.taken.contains(&node)))
         });
-        let is_probe = |node, is_due| is_due && wish.avoids.is_empty() && !self.taken.contains(&node);
+        let is_probe = |node, is_due| is_due && class.avoids.is_empty() && !self.taken.contains(&node);
         free.iter().find(|it| is_probe(it.3, it.4)).or(free.iter().min()).map(|it| it.3)
     }
 }
 
-/// Places tasks of three random demands in both ways, and returns the number of those that found a worker.
+/// Places tasks of three random task classes in both ways, and returns the number of those that found a worker.
 fn compare(dice: &mut Dice, mut walk: Walk<'_>, seed: u64) -> usize {
-    let needs = [(); 3].map(|()| Need::new(word(dice), labels(dice, 4), dice.below(2) == 0));
+    let needs = [(); 3].map(|()| Requirements::new(word(dice), labels(dice, 4), dice.below(2) == 0));
     let avoids = [(); 2].map(|()| NodeId(dice.below(16)).into());
-    let wishes = needs.each_ref().map(|need| Wish {
-        need,
+    let classes = needs.each_ref().map(|requirements| TaskClassRef {
+        requirements,
         time_limit: None,
         avoids: &avoids[..dice.below(3) as usize],
-        is_choosy: dice.below(2) == 0,
+        must_avoid: dice.below(2) == 0,
         is_isolated: false,
     });
-    let mut candidates = Candidates::new(walk.ground);
-    let mut choices = wishes.map(|wish| Choice::new(wish, &candidates));
+    let mut candidates = Candidates::new(walk.cluster);
+    let mut searches = classes.map(|class| WorkerSearch::new(class, &candidates));
     for _ in 0..20 {
         let number = dice.below(3) as usize;
-        let picked = choices[number].as_mut().and_then(|choice| choice.pick(&mut candidates));
-        assert_eq!(picked, walk.pick(wishes[number]), "seed {seed}");
+        let picked = searches[number].as_mut().and_then(|search| search.pick(&mut candidates));
+        assert_eq!(picked, walk.pick(classes[number]), "seed {seed}");
         if let Some(node) = picked {
             assert!(candidates.has_room(), "seed {seed}");
             candidates.take(node, &needs[number]);
@@ -142,7 +152,10 @@ fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: 
             let ledger = &mut workers.entry(node).or_default().ledger;
             ledger.drop_in_flight();
             for task in (0..dice.below(4)).map(TaskId) {
-                ledger.insert(Holder::Reserved(task), Holding::new(Stage::Reserved, Some(task), Need::default(), now));
+                ledger.insert(
+                    Holder::Reserved(task),
+                    Holding::new(Stage::Reserved, Some(task), Requirements::default(), now),
+                );
             }
         }
         7 => {

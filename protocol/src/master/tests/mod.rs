@@ -3,6 +3,7 @@
 
 mod adoption;
 mod explanation;
+mod failure_history;
 mod fleet;
 mod hooks;
 mod index;
@@ -15,7 +16,6 @@ mod reconciliation;
 mod resources;
 mod results;
 mod sessions;
-mod setbacks;
 mod steps;
 
 use std::time::Duration;

@@ -13,7 +13,7 @@ fn incoming_as(bench: &mut Bench, specs: Vec<TaskSpec>) -> (Command, Vec<Incomin
     let (session, seq) = bench.client;
     let incoming = specs.iter().zip(0..).map(|(spec, place)| IncomingTask {
         ticket: Ticket { client: session, seq, place },
-        need: crate::state::Need::of(spec),
+        requirements: crate::state::Requirements::of(spec),
         priority: spec.priority,
     });
     let tasks = incoming.collect();

@@ -116,27 +116,27 @@ fn a_task_that_has_waited_for_a_month_is_not_overtaken_and_starts() {
 #[test]
 fn the_loan_of_a_parent_with_memory_goes_to_its_child_and_not_to_the_next_parent() {
     for (slots, cpus) in [(8, 3), (1, 0)] {
-        let mut bench = with_waiting_keeper(slots, (cpus, 1));
-        let tasks = [None, Some(KEEPER)].map(|parent| bench.ask_as_keeper((cpus, 1), parent));
+        let mut bench = with_waiting_holder(slots, (cpus, 1));
+        let tasks = [None, Some(HOLDER)].map(|parent| bench.ask_as_holder((cpus, 1), parent));
         assert_eq!(tasks.map(|task| bench.is_granted(task)), [false, true], "{slots} slots");
     }
 }
 
 #[test]
 fn a_large_parent_borrows_nothing_from_a_small_one_and_only_children_overtake_it() {
-    let mut bench = with_waiting_keeper(8, (1, 2));
-    let [large, small] = [(4, 14), (1, 2)].map(|size| bench.ask_as_keeper(size, None));
-    let child = bench.ask_as_keeper((1, 2), Some(KEEPER));
+    let mut bench = with_waiting_holder(8, (1, 2));
+    let [large, small] = [(4, 14), (1, 2)].map(|size| bench.ask_as_holder(size, None));
+    let child = bench.ask_as_holder((1, 2), Some(HOLDER));
     assert_eq!([large, small, child].map(|task| bench.is_granted(task)), [false, false, true]);
     bench.complete(child);
-    bench.complete(KEEPER);
+    bench.complete(HOLDER);
     assert!(bench.is_granted(large));
 }
 
 #[test]
 fn a_long_stall_opens_one_further_parent() {
-    let mut bench = with_waiting_keeper(8, (4, 2));
-    let parents = [(2, 12), (2, 2)].map(|size| bench.ask_as_keeper(size, None));
+    let mut bench = with_waiting_holder(8, (4, 2));
+    let parents = [(2, 12), (2, 2)].map(|size| bench.ask_as_holder(size, None));
     for is_overdue in [false, true] {
         bench.offer_loan((4, 2), KeeperRoom { stalled: Some(1), is_overdue, ..ROOM });
         assert_eq!(parents.map(|task| bench.is_granted(task)), [is_overdue, false]);
@@ -145,8 +145,8 @@ fn a_long_stall_opens_one_further_parent() {
 
 #[test]
 fn the_end_of_a_long_child_opens_no_further_parent() {
-    let mut bench = with_waiting_keeper(8, (4, 2));
-    let [parent, first, second] = [None, Some(KEEPER), Some(KEEPER)].map(|it| bench.ask_as_keeper((4, 14), it));
+    let mut bench = with_waiting_holder(8, (4, 2));
+    let [parent, first, second] = [None, Some(HOLDER), Some(HOLDER)].map(|it| bench.ask_as_holder((4, 14), it));
     bench.offer_loan((4, 2), KeeperRoom { stalled: Some(2), is_overdue: true, ..ROOM });
     bench.complete(first);
     assert_eq!([parent, second].map(|task| bench.is_granted(task)), [false, true]);
@@ -155,8 +155,8 @@ fn the_end_of_a_long_child_opens_no_further_parent() {
 #[test]
 fn a_further_child_leaves_no_more_memory_than_the_parents_hold_and_only_if_it_borrows() {
     for (parent, memory, starts) in [((4, 2), 6, true), ((4, 2), 7, false), ((0, 2), 7, true)] {
-        let mut bench = with_waiting_keeper(8, parent);
-        let children = [(); 2].map(|()| bench.ask_as_keeper((2, memory), Some(KEEPER)));
+        let mut bench = with_waiting_holder(8, parent);
+        let children = [(); 2].map(|()| bench.ask_as_holder((2, memory), Some(HOLDER)));
         assert_eq!(children.map(|task| bench.is_granted(task)), [true, starts], "{memory} bytes below {parent:?}");
     }
 }
@@ -172,7 +172,8 @@ fn a_child_without_its_permits_has_its_depth_for_an_earmark() {
     child.options.parent = Some(Parent { task, fence: bench.grant(task).1.fence });
     child.plan.limits.one_per = Some("key".into());
     bench.operate(Operation::submit(vec![child]));
-    let depths: Vec<Depth> = bench.state.waiting_tasks().blocked().map(|(_, need)| need.depth).collect();
+    let depths: Vec<Depth> =
+        bench.state.waiting_tasks().blocked().map(|(_, requirements)| requirements.depth).collect();
     assert_eq!(depths, [Depth::TOP.below()]);
 }
 
@@ -236,10 +237,10 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     (bench, next)
 }
 
-/// Returns a master whose worker has 4 processors and 16 bytes. [`KEEPER`] waits there with these amounts.
-fn with_waiting_keeper(slots: u32, held: (u64, u64)) -> Bench {
+/// Returns a master whose worker has 4 processors and 16 bytes. [`HOLDER`] waits there with these amounts.
+fn with_waiting_holder(slots: u32, held: (u64, u64)) -> Bench {
     let mut bench = with_offers(&[("cpus", 4), ("memory", 16)], &[]);
-    bench.ask_as_keeper(held, None);
+    bench.ask_as_holder(held, None);
     bench.offer_loan(held, KeeperRoom { slots, ..ROOM });
     bench
 }
@@ -298,7 +299,7 @@ impl Bench {
         self.submit_definition(asking(asked, priority))
     }
 
-    fn ask_as_keeper(&mut self, (cpus, memory): (u64, u64), parent: Option<TaskId>) -> TaskId {
+    fn ask_as_holder(&mut self, (cpus, memory): (u64, u64), parent: Option<TaskId>) -> TaskId {
         let mut task = asking(("memory", memory), 0);
         task.options.resources.cpus = cpus;
         task.options.parent = parent.map(|task| Parent { task, fence: self.grant(task).1.fence });
@@ -324,5 +325,5 @@ impl Bench {
     }
 }
 
-const KEEPER: TaskId = TaskId(1);
+const HOLDER: TaskId = TaskId(1);
 const ROOM: KeeperRoom = KeeperRoom { deepest: Depth::TOP, slots: 8, cpus: 4, stalled: None, is_overdue: false };

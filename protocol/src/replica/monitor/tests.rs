@@ -58,7 +58,7 @@ fn granted(task: u64, number: u32, fence: u64, session: u64) -> ClusterChange {
         attempts: number,
         not_before: ClusterTime(0),
         assigned: Some(assigned),
-        setbacks: None,
+        failure_history: None,
     }))
 }
 
@@ -68,7 +68,7 @@ fn recorded(task: u64, fence: u64) -> ClusterChange {
 
 fn returned(task: u64, number: u32, fence: u64) -> ClusterChange {
     let attempt = Attempt { task: TaskId(task), number };
-    ClusterChange::Pending { attempt, fence: Fence(fence), not_before: ClusterTime(0), setbacks: None }
+    ClusterChange::Pending { attempt, fence: Fence(fence), not_before: ClusterTime(0), failure_history: None }
 }
 
 fn ended(task: u64) -> ClusterChange {

@@ -2,9 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::PackedOptions;
 use super::labels::write_labels;
-use crate::state::{State, TaskDefinition, TaskDetails, TaskLimits, TaskPart, TaskSpec, TaskStage};
+use crate::state::{PackedOptions, State, TaskDefinition, TaskDetails, TaskLimits, TaskPart, TaskSpec, TaskStage};
 use crate::types::TaskId;
 use crate::version::Version;
 

@@ -21,10 +21,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::PackedOptions;
 use crate::state::bounds::MAX_LABELS;
 use crate::state::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
-use crate::state::{LiveTask, Options, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView, WorkerOffer};
+use crate::state::{
+    LiveTask, Options, PackedOptions, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView, WorkerOffer,
+};
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
 
@@ -242,7 +243,7 @@ mod tests {
             attempts: 0,
             not_before: ClusterTime(0),
             assigned: None,
-            setbacks: None,
+            failure_history: None,
         };
         let build = Some(Build { speaks: Version::V8, release: "test".into() });
         let worker = WorkerOffer { build, ..WorkerOffer::default() };

@@ -45,7 +45,7 @@ impl Operation {
     /// Returns the same request for a cluster whose version is too low for this one, if it has such a form.
     #[must_use]
     pub fn downgraded(mut self, version: Version) -> Option<Self> {
-        // No record lingers in an old cluster, so the time in the spec says it all.
+        // An old cluster retains no record for replay, so the time in the spec says it all.
         self.edit_options(|options| options.has_chosen_keep = false);
         let old = match self {
             _ if self.since() <= version => self,

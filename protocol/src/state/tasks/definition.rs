@@ -8,8 +8,10 @@ pub(in crate::state) mod gpus;
 pub(in crate::state) mod hook;
 pub(in crate::state) mod once_keys;
 pub(in crate::state) mod owners;
+pub(in crate::state) mod packed_options;
 pub(in crate::state) mod parents;
 pub(in crate::state) mod policy;
+pub(in crate::state) mod requirements;
 pub(in crate::state) mod resources;
 
 use std::collections::BTreeMap;
@@ -21,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use self::gpus::GpuSet;
 use self::hook::{FailureNotice, PackedHook};
 use self::owners::Owner;
+use self::packed_options::PackedOptions;
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
 use self::resources::Resources;
@@ -29,7 +32,6 @@ use crate::state::answer::require;
 use crate::state::bounds::{
     MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, STANDARD_KEEP, check_key, check_size, check_spec,
 };
-use crate::state::compat::PackedOptions;
 use crate::state::{
     ChildKey, Delivery, JobMembership, Refusal, RefusalCode, Refused, Resumed, TaskLimits, TaskPlan, TaskSpec,
     replay_key,

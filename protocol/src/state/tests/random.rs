@@ -222,10 +222,10 @@ impl Run {
                     self.heard.tasks.retain(|heard| heard.id != task.id);
                     self.heard.tasks.push(*task);
                 }
-                ClusterChange::Pending { attempt, fence, not_before, setbacks } => {
+                ClusterChange::Pending { attempt, fence, not_before, failure_history } => {
                     let task = self.heard_task(attempt.task);
                     assert_eq!(task.assigned.map(|grant| (grant.number, grant.fence)), Some((attempt.number, fence)));
-                    (task.assigned, task.not_before, task.setbacks) = (None, not_before, setbacks);
+                    (task.assigned, task.not_before, task.failure_history) = (None, not_before, failure_history);
                     let is_once = task.spec.delivery == Delivery::AtMostOnce;
                     assert!(!is_once || was_never_started(command, fence), "it may run twice, {place}");
                 }

@@ -325,13 +325,22 @@ fn a_newer_run_of_a_node_ends_the_session_of_the_older_one() {
     assert!(matches!(world.view(once).state, TaskState::Lost { .. }));
     let node = NodeId(1);
     let attempt = |task| crate::types::Attempt { task, number: 1 };
-    let setbacks =
-        Some(Box::new(Setbacks { deaths: 1, lost_on: vec![node], lost_at: Some(world.now), ..Setbacks::default() }));
+    let failure_history = Some(Box::new(FailureHistory {
+        deaths: 1,
+        lost_on: vec![node],
+        lost_at: Some(world.now),
+        ..FailureHistory::default()
+    }));
     assert_eq!(
         world.changes[..3],
         [
             ClusterChange::NodeEnded { session: older, node, via: None },
-            ClusterChange::Pending { attempt: attempt(often), fence: often_fence, not_before: world.now, setbacks },
+            ClusterChange::Pending {
+                attempt: attempt(often),
+                fence: often_fence,
+                not_before: world.now,
+                failure_history
+            },
             ClusterChange::Ended { task: once, fence: Some((node, attempt(once), once_fence)), by_worker: false },
         ]
     );

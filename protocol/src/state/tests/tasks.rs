@@ -589,7 +589,7 @@ fn a_tenant_is_found_with_its_task_and_needs_no_label_of_a_worker() {
     spec.set_tenant("acme");
     let labels = [("zone".to_owned(), "a".to_owned())].into();
     let offer = WorkerOffer { kinds: ["a".to_owned()].into(), labels, ..WorkerOffer::default() };
-    assert!(Need::of(&spec).is_met_by(&offer));
+    assert!(Requirements::of(&spec).is_met_by(&offer));
     let submit = Operation::Submit(vec![spec.clone()]);
     let command = Command::Client { session: world.client, seq: Seq(1), first_incomplete: Seq(1), operation: submit };
     assert_eq!(command.since(), Version::V3);

@@ -5,8 +5,7 @@ use std::time::Duration;
 use super::{RunState, Worker};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::check_offer;
-use crate::state::compat::PackedOptions;
-use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, Resources, WorkerOffer};
+use crate::state::{Delivery, Depth, GpuOffer, GpuSet, KeeperRoom, Nesting, PackedOptions, Resources, WorkerOffer};
 use crate::types::Nanos;
 use crate::worker::{Allocation, PREFETCH_MAX, Share};
 
@@ -122,16 +121,17 @@ impl Worker {
     }
 
     /// Announces a change of the room for tasks that keep resources while they wait (M14).
-    pub(super) fn review_keepers(&mut self, now: Nanos) {
+    pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
         }
         let (loans, running) = (&self.attempts.loans, self.attempts.running());
-        let keepers = Vec::from_iter(self.allocations.keepers().map(|it| it.0).filter(|it| running.contains_key(it)));
-        let lenders = self.allocations.keepers().filter(|it| loans.is_lent(it.0));
+        let resource_holders =
+            Vec::from_iter(self.allocations.resource_holders().map(|it| it.0).filter(|it| running.contains_key(it)));
+        let lenders = self.allocations.resource_holders().filter(|it| loans.is_lent(it.0));
         let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|it| loans.is_parent(it.0));
         let deepest = parents.iter().map(|it| running[&it.0].depth).max();
-        self.attempts.loans.stall.follow(now, keepers, deepest.is_some());
+        self.attempts.loans.stall.follow(now, resource_holders, deepest.is_some());
         let room = deepest.map(|deepest| KeeperRoom {
             deepest,
             slots: self.slots_with(others.len() as u32),

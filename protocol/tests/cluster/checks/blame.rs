@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::state::{
-    ClusterChange, Command, GpuSet, LiveTask, MasterCommand, MasterView, Need, Outcome, ReleaseCause, State,
+    ClusterChange, Command, GpuSet, LiveTask, MasterCommand, MasterView, Outcome, ReleaseCause, Requirements, State,
 };
 use protocol::types::{ClusterTime, JobId};
 use protocol::version::Version;
@@ -66,7 +66,7 @@ impl BlameLaws {
     }
 
     /// Returns true if a task waits at a worker because of the failures of another work (M10).
-    pub fn is_barred_by_others(&self, wait: &TaskWait, need: &Need) -> bool {
+    pub fn is_barred_by_others(&self, wait: &TaskWait, need: &Requirements) -> bool {
         let failing = wait.workers.iter().filter(|group| group.unfit == Some(Unfit::FAILING));
         failing.flat_map(|group| &group.examples).any(|it| !self.proven.contains(&(it.worker, Work::of(need))))
     }
@@ -78,7 +78,7 @@ impl BlameLaws {
         let gpus = options.granted_gpus.get(&task.attempts).copied().unwrap_or_default();
         // A stored step gives the retries back.
         let has_one_retry =
-            !options.has_steps && task.setbacks.as_ref().map_or(0, |it| it.failures) + 1 == task.spec.retries;
+            !options.has_steps && task.failure_history.as_ref().map_or(0, |it| it.failures) + 1 == task.spec.retries;
         let work = Work::of(&need_of(task));
         self.grants.insert(task.id, Grant { task: task.id, work, worker, session, gpus, has_one_retry });
         if let Some((failure, time)) = self.uncleared.remove(&task.id)
@@ -127,7 +127,10 @@ impl BlameLaws {
                 pauses.is_drained(it.node) || it.outside.as_ref().is_some_and(|it| pauses.is_drained(it.via));
             let is_tried =
                 self.failed.iter().any(|failure| failure.worker == it.node && failure.work.kind == need.kind)
-                    || task.setbacks.as_ref().is_some_and(|setbacks| setbacks.lost_on.contains(&it.node));
+                    || task
+                        .failure_history
+                        .as_ref()
+                        .is_some_and(|failure_history| failure_history.lost_on.contains(&it.node));
             let has_parents = !it.offer.held_by_parents.is_empty();
             need.is_met_by(&it.offer) && !has_parents && it.offer.slots > 0 && !is_drained && !is_tried
         })
@@ -135,14 +138,14 @@ impl BlameLaws {
 }
 
 impl Work {
-    fn of(need: &Need) -> Self {
+    fn of(need: &Requirements) -> Self {
         let tenant = if need.job.is_some() { String::new() } else { need.tenant.clone() };
         Self { kind: need.kind.clone(), job: need.job, tenant }
     }
 }
 
-fn need_of(task: &LiveTask) -> Need {
-    Need::of(&task.spec).with_options(&task.options)
+fn need_of(task: &LiveTask) -> Requirements {
+    Requirements::of(&task.spec).with_options(&task.options)
 }
 
 /// The time after which the master has certainly seen where a work runs.

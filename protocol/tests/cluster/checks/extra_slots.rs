@@ -1,10 +1,10 @@
 //! The law of the extra slot: the command of a hook does not wait beside a node that runs no hook (M13).
 
 use protocol::access::EXEC;
-use protocol::state::{Depth, MasterView, Need, NodeSession};
+use protocol::state::{Depth, MasterView, NodeSession, Requirements};
 
 /// Returns true if a worker must take this task even though its slots are taken.
-pub fn has_extra_slot(need: &Need, worker: &NodeSession, view: &MasterView) -> bool {
+pub fn has_extra_slot(need: &Requirements, worker: &NodeSession, view: &MasterView) -> bool {
     let mut own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == worker.session));
     let is_command = need.depth == Depth::HOOK && need.kind == EXEC;
     is_command

@@ -32,7 +32,7 @@ use crate::checks::book::{Book, Moment, Version};
 use crate::checks::dates::{Dates, no_change_is_lost, schedules};
 use crate::checks::depths::DepthBounds;
 use crate::checks::hooks::{each_failure_has_one_hook, submitted_by_state};
-use crate::checks::keepers::KeeperBounds;
+use crate::checks::resource_holders::ResourceHolderBounds;
 use crate::checks::resources::grant_fits;
 use crate::checks::rights::Rights;
 use crate::checks::sessions::Owners;
@@ -113,7 +113,7 @@ pub struct Oracle {
     counters: BTreeMap<String, i64>,
     last_fence: Fence,
     depths: DepthBounds,
-    keepers: KeeperBounds,
+    resource_holders: ResourceHolderBounds,
     pub blame: BlameLaws,
 }
 
@@ -247,7 +247,7 @@ impl Oracle {
                     changes.iter().try_for_each(|change| self.blame.follow(command, change, &self.state))?;
                     self.follow_jobs(&changes)?;
                     changes.iter().try_for_each(|change| self.depths.follow(change, &self.state))?;
-                    changes.iter().try_for_each(|change| self.keepers.follow(change, &self.state))?;
+                    changes.iter().try_for_each(|change| self.resource_holders.follow(change, &self.state))?;
                     changes.iter().try_for_each(|change| grant_fits(change, &self.state))?;
                     self.follow_orders(command, &answer, &changes, is_repeated)?;
                     if self.order.is_some() {
@@ -337,8 +337,8 @@ impl Oracle {
         task.is_some_and(|task| task.live == Some(*fence) && is_in_time(task))
     }
 
-    /// Returns true if a task has failed because its effects found no room. That is possible only if an operator has set
-    /// a quota below what is kept already, because the backlog alone leaves room.
+    /// Returns true if a task has failed because its effects found no room. That is possible only if an operator has
+    /// set a quota below what is kept already, because the backlog alone leaves room.
     fn lacks_room_for_effects(&self, command: &Command) -> bool {
         let Command::Master(MasterCommand::Finish { task, outcome: Outcome::Done { .. }, .. }) = command else {
             return false;
@@ -522,8 +522,8 @@ impl Oracle {
         self.evidence_moves_only_what_may_run_again(command, answer)
     }
 
-    /// Checks that a purge removes exactly the waiting tasks that meet its conditions, and counts them (I4). The records
-    /// of the tasks here are those before the purge.
+    /// Checks that a purge removes exactly the waiting tasks that meet its conditions, and counts them (I4). The
+    /// records of the tasks here are those before the purge.
     fn follow_purge(&mut self, command: &Command, answer: &Answer, changes: &[ClusterChange]) -> Result<(), String> {
         let (Command::Client { operation: Operation::Purge(purge), .. }, &Answer::Purged { count, next }) =
             (command, answer)

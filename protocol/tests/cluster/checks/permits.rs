@@ -4,7 +4,7 @@
 //! keep one for a task that has missed a start.
 
 use protocol::TaskId;
-use protocol::state::{LimitView, MasterView, Need, Query};
+use protocol::state::{LimitView, MasterView, Query, Requirements};
 use protocol::version::Version;
 use protocol::waits::{HoldCode, PendingTask};
 
@@ -27,7 +27,7 @@ impl Oracle {
     }
 
     /// Returns the tasks that wait only for permits which no attempt uses.
-    pub fn behind_idle_permits(&self, view: &MasterView) -> Vec<(TaskId, Need)> {
+    pub fn behind_idle_permits(&self, view: &MasterView) -> Vec<(TaskId, Requirements)> {
         if self.version() < Version::V9 {
             return Vec::new();
         }
@@ -40,7 +40,7 @@ impl Oracle {
         };
         let free = limited.iter().filter(|(_, it)| it.one_per.is_none() && it.names.iter().all(is_idle));
         let held = |PendingTask { task, holds, .. }| {
-            let need = Need::of(&task.spec).with_options(&task.options);
+            let need = Requirements::of(&task.spec).with_options(&task.options);
             // A ready member may have the last place of the job (J13).
             let has_place = need.job.is_none() || ready_tasks(view).all(|(_, other)| other.job != need.job);
             (has_place && holds.iter().map(|hold| hold.code).eq([HoldCode::PERMIT])).then_some((task.id, need))

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use protocol::state::bounds::MAX_DEATHS;
-use protocol::state::{ActorId, Depth, MasterView, Need, NodeSession, SetPurpose};
+use protocol::state::{ActorId, Depth, MasterView, NodeSession, Requirements, SetPurpose};
 use protocol::{ClaimId, Epoch, Fence, NodeId, Revision, TaskId};
 
 use crate::checks::extra_slots::has_extra_slot;
@@ -28,7 +28,7 @@ pub enum Stall {
     Offer { worker: NodeId, slots: usize, recorded: Option<usize> },
     /// A task is ready, and a worker that it may use has a free slot.
     Task(TaskId),
-    /// At most the margin of a keeper holds up a task, and these attempts stay the same (M14).
+    /// At most the margin of a resource holder holds up a task, and these attempts stay the same (M14).
     Margin(TaskId, Vec<Fence>),
     /// A task is ready, and the master has no true reason why it waits (M6).
     Unexplained(TaskId),
@@ -165,15 +165,15 @@ fn stalls_of_margins(workers: &[LiveWorker], mut view: MasterView) -> Vec<Stall>
 }
 
 /// Returns the first task of each queue, and the tasks whose next attempt is due.
-pub fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Need)> {
+pub fn ready_tasks(view: &MasterView) -> impl Iterator<Item = (TaskId, Requirements)> {
     let queues = view.waiting.for_workers(view.nodes.iter().map(|session| &session.offer), "");
     let fresh = queues.into_iter().filter_map(|(need, queue)| Some((queue.get_min()?.1, need.clone())));
     let due = view.returned.clone().filter(|task| task.not_before <= view.time);
-    fresh.chain(due.map(|task| (task.id, Need::of(&task.spec).with_options(&task.options))))
+    fresh.chain(due.map(|task| (task.id, Requirements::of(&task.spec).with_options(&task.options))))
 }
 
 /// Returns true if the master has no reason to let a task wait. A kind that fails may wait for the best worker or GPU.
-fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
+fn could_run(need: &Requirements, view: &MasterView, workers: &[LiveWorker]) -> bool {
     let has_room = |session: &&NodeSession| {
         let worker = workers.iter().find(|it| it.id == session.node);
         let with_slot = worker.filter(|it| it.has_room(need.depth, view) || has_extra_slot(need, session, view));
@@ -195,7 +195,7 @@ fn could_run(need: &Need, view: &MasterView, workers: &[LiveWorker]) -> bool {
 /// Returns true if the master may keep workers idle, to find out whether a task kills them.
 fn has_suspect(view: &MasterView) -> bool {
     let tasks = view.tasks.iter().cloned().chain(view.returned.clone());
-    tasks.filter_map(|task| task.setbacks).any(|setbacks| setbacks.deaths + 1 >= MAX_DEATHS)
+    tasks.filter_map(|task| task.failure_history).any(|failure_history| failure_history.deaths + 1 >= MAX_DEATHS)
 }
 
 /// The time between two checks.

@@ -1,12 +1,12 @@
 //! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
 
-use protocol::state::{ClusterChange, Depth, MasterView, Need, NodeSession, Query, Resources, State};
+use protocol::state::{ClusterChange, Depth, MasterView, NodeSession, Query, Requirements, Resources, State};
 use protocol::worker::{Allocation, Run};
 use protocol::{Epoch, Fence, SessionId};
 
 use crate::checks::check::Verdict;
-use crate::checks::keepers::may_have_margin;
 use crate::checks::progress::{LiveWorker, ready_tasks};
+use crate::checks::resource_holders::may_have_margin;
 
 /// An attempt whose handler has not returned.
 #[derive(Clone)]
@@ -56,7 +56,7 @@ impl Holder {
 }
 
 /// Returns true if a worker has the resources for a task, and no reason to keep them for another one.
-pub fn has_spare(need: &Need, worker: &LiveWorker, session: &NodeSession, view: &MasterView) -> bool {
+pub fn has_spare(need: &Requirements, worker: &LiveWorker, session: &NodeSession, view: &MasterView) -> bool {
     if need.resources.is_empty() {
         return true;
     }
@@ -80,8 +80,8 @@ pub fn has_spare(need: &Need, worker: &LiveWorker, session: &NodeSession, view: 
     };
     let mut collected = free.clone();
     worker.attempts.iter().filter(|fence| !is_endless(fence)).filter_map(held_by).for_each(|held| collected += &held);
-    let fits = |need: &Need| free.covers(&need.resources) && !may_have_margin(need, session, view);
-    let may_keep = |other: Need| {
+    let fits = |need: &Requirements| free.covers(&need.resources) && !may_have_margin(need, session, view);
+    let may_keep = |other: Requirements| {
         other.is_met_by(offer)
             && (attainable.covers(&other.resources) || need.depth == Depth::TOP)
             && !fits(&other)
@@ -91,10 +91,10 @@ pub fn has_spare(need: &Need, worker: &LiveWorker, session: &NodeSession, view: 
 }
 
 /// Returns the needs of the ready tasks that ask for resources.
-pub fn ready_with_resources(view: &MasterView) -> impl Iterator<Item = Need> {
+pub fn ready_with_resources(view: &MasterView) -> impl Iterator<Item = Requirements> {
     ready_tasks(view).map(|(_, need)| need).filter(|need| !need.resources.is_empty())
 }
 
-fn devices(need: &Need) -> Resources {
+fn devices(need: &Requirements) -> Resources {
     need.resources.iter().filter(|(name, _)| !["cpus", "memory"].contains(name)).collect()
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use protocol::Epoch;
-use protocol::state::{ClusterChange, Depth, LiveTask, MasterView, Need, Resources, State, TaskState};
+use protocol::state::{ClusterChange, Depth, LiveTask, MasterView, Requirements, Resources, State, TaskState};
 
 use crate::checks::check::Verdict;
 use crate::checks::progress::ready_tasks;
@@ -26,9 +26,9 @@ pub fn least_goes_first(change: &ClusterChange, state: &State) -> Verdict {
     passed.map_or(Ok(()), |(task, _)| Err(format!("M7 {} passes {task}, whose tenant holds less", granted.id)))
 }
 
-fn share(need: &Need, view: &MasterView) -> f64 {
+fn share(need: &Requirements, view: &MasterView) -> f64 {
     let offers = || view.nodes.iter().map(|it| &it.offer).filter(|offer| offer.kinds.contains(&need.kind));
-    let own: Vec<Need> =
+    let own: Vec<Requirements> =
         view.tasks.iter().map(need_of).filter(|it| it.kind == need.kind && it.tenant == need.tenant).collect();
     let held: Resources = own.iter().map(|it| &it.resources).sum();
     let offered: Resources = offers().map(|offer| &offer.resources).sum();
@@ -36,8 +36,8 @@ fn share(need: &Need, view: &MasterView) -> f64 {
     held.iter().map(|(name, amount)| amount as f64 / offered.get(name) as f64).fold(of_slots, f64::max)
 }
 
-fn need_of(task: &LiveTask) -> Need {
-    Need::of(&task.spec).with_options(&task.options)
+fn need_of(task: &LiveTask) -> Requirements {
+    Requirements::of(&task.spec).with_options(&task.options)
 }
 
 /// The longest time between a decision and its entry, without faults.

@@ -125,7 +125,7 @@ impl Census {
         self.add("record expires", !is_early);
         self.add("record gives way", is_early && task.is_acknowledged);
         self.add("dead record gives way", is_early && task.is_acknowledged && task.stage.is_dead());
-        // A record may begin to linger and give way in one entry.
+        // A record may be retained for replay and evicted in one entry.
         let end = task.lingers_until.filter(|_| !is_early && task.stage.is_dead() && !task.is_acknowledged);
         self.add("lingering record expires", end.is_some_and(|end| end <= now));
         self.add("lingering record gives way", end.is_some_and(|end| now < end));

@@ -168,7 +168,7 @@ pub fn gpu(dice: &mut Dice) -> GpuSet {
     GpuSet::from_iter([dice.pick(&[0_usize, 1])])
 }
 
-/// Adds GPUs, a room for keepers and a failing kind to an offer.
+/// Adds GPUs, a room for resource holders and a failing kind to an offer.
 pub fn add_worker_facts(dice: &mut Dice, offer: &mut WorkerOffer) {
     offer.gpus = Some(from_fields(&(GpuSet::from_iter([0_usize, 1]), gpu(dice), vec![0_u8, 1])));
     offer.keeper_room = Some(from_fields(&(Depth::default(), offer.slots, 1_u64, None::<u32>, false)));

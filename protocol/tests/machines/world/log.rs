@@ -66,7 +66,7 @@ impl World {
     pub(super) fn announce(&mut self, name: NodeId, client: SessionId, seq: Seq, tasks: &[TaskSpec]) {
         let incoming = tasks.iter().zip(0..).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
-            need: protocol::state::Need::of(task),
+            requirements: protocol::state::Requirements::of(task),
             priority: task.priority,
         });
         let (epoch, tasks) = (self.log.epoch, incoming.collect());

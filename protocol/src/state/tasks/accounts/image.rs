@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::state::TaskDefinition;
 use crate::state::bounds::MAX_KEY;
-use crate::state::compat::PackedOptions;
 use crate::state::image::{Entry, Item};
 use crate::state::tasks::{Record, StoredTask, Tasks, Totals};
+use crate::state::{PackedOptions, TaskDefinition};
 
 impl Tasks {
     /// Returns the numbers that cannot be computed from the records.

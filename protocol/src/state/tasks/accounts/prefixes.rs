@@ -1,9 +1,8 @@
 //! The sizes that tasks and jobs count for in the quotas of prefixes.
 
-use crate::state::compat::PackedOptions;
 use crate::state::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use crate::state::tasks::{Submission, Tasks};
-use crate::state::{Refused, TaskDefinition, TaskSpec};
+use crate::state::{PackedOptions, Refused, TaskDefinition, TaskSpec};
 
 impl Tasks {
     /// Refuses tasks that exceed the quota of a prefix.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::state::PackedOptions;
 use crate::state::bounds::{MAX_BACKLOG, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, TASK_BYTES};
-use crate::state::compat::PackedOptions;
 use crate::state::tasks::records::stored_task::Weights;
 use crate::state::tasks::{Submission, TaskSpec, Tasks};
 use crate::version::Version;
@@ -81,7 +81,7 @@ impl Tasks {
         let around = self.records.counts().assigned * whole
             + self.records.counts().pending * pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
-        (self.records.sizes().charged + self.records.sizes().lingering).saturating_sub(around) + self.undo.bytes()
+        (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(around) + self.undo.bytes()
     }
 
     /// Weighs all records by the rules of a cluster version.

@@ -7,9 +7,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::compat::PackedOptions;
 use crate::state::tasks::Tasks;
-use crate::state::{Options, Resources, WorkerOffer};
+use crate::state::{Options, PackedOptions, Resources, WorkerOffer};
 use crate::types::{Fence, TaskId};
 
 /// The attempt that has submitted a task.
@@ -37,19 +36,20 @@ pub struct Nesting {
     pub min_depth: Depth,
 }
 
-/// The room of a worker for keepers, which are tasks that would keep resources while they wait (M14).
+/// The room of a worker for resource holders, which are tasks that would keep resources while they wait (M14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeeperRoom {
-    /// The greatest depth of a keeper that waits for tasks.
+    /// The greatest depth of a resource holder that waits for tasks.
     pub deepest: Depth,
-    /// The slots of the worker, with those that keepers lend to any task.
+    /// The slots of the worker, with those that resource holders lend to any task.
     pub slots: u32,
-    /// Its processors, with those that keepers lend to any task.
+    /// Its processors, with those that resource holders lend to any task.
     pub cpus: u64,
-    /// The number of keepers, if none has started or ended for long. The master may know of a change before the next offer.
+    /// The number of resource holders, if none has started or ended for long. The master may know of a change before
+    /// the next offer.
     pub stalled: Option<u32>,
-    /// True if the stall has lasted so long that keepers lend to their own depth, too.
+    /// True if the stall has lasted so long that resource holders lend to their own depth, too.
     pub is_overdue: bool,
 }
 

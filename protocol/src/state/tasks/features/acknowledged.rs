@@ -108,7 +108,7 @@ impl Tasks {
     /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
     pub(in crate::state::tasks) fn add_acknowledged(&mut self, id: TaskId) -> bool {
         let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
-        if !self.may_go(id, Removal::Drop) || self.marks_replay(id) {
+        if !self.may_remove(id, Removal::Drop) || self.marks_replay(id) {
             return false;
         }
         let rank = self.rank(id, stage);

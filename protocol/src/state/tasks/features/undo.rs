@@ -29,7 +29,8 @@ use crate::state::image::Item;
 use crate::state::tasks::records::record::spec_weight;
 use crate::state::tasks::{Delivery, Doubt, Tasks};
 use crate::state::{
-    Answer, Need, Refusal, RefusalCode, Refused, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskState, When,
+    Answer, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+    TaskState, When,
 };
 use crate::types::{ClusterTime, Fence, TaskId};
 
@@ -313,7 +314,7 @@ pub(in crate::state::tasks) fn check(undo: &TaskDefinition) -> Result<(), Refuse
 /// Returns the size that an undo record counts for, in bytes. It is an upper bound of what its task will count for,
 /// together with the pair and the start time.
 pub(in crate::state::tasks) fn weight(undo: &TaskDefinition) -> u64 {
-    2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Need::of_definition(undo).bytes()
+    2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Requirements::of_definition(undo).bytes()
 }
 
 /// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is

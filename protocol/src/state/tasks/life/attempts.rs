@@ -368,9 +368,9 @@ impl Tasks {
         let is_stopping = self.begin_stop((id, grant), process, not_before, step);
         let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
         self.transit(id, TaskState::Pending { not_before });
-        let setbacks = self.live_record(id).ok().and_then(|record| record.setbacks(&self.runners));
+        let failure_history = self.live_record(id).ok().and_then(|record| record.failure_history(&self.runners));
         let attempt = Attempt { task: id, number: grant.number };
-        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, setbacks });
+        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, failure_history });
         if !self.queues.returned().contains(&id) {
             step.changes.push(ClusterChange::HeldBack(id));
         }

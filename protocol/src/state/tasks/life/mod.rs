@@ -8,8 +8,9 @@
 //! | `replays` | which dead tasks run again, and in which order |
 //! | `reruns` | what a replay or the retry of a job inherits |
 //! | `resubmissions` | which new task makes a replay needless |
-//! | `keepers` | if its record may go |
-//! | `expiry` | when it goes |
+//! | `depths` | when it moves below a task that waits for it |
+//! | `retention` | if its record may be removed |
+//! | `expiry` | when its record is removed |
 //! | `purges` | which tasks an operator ends or removes together |
 //!
 //! This file has the two functions that move a task between the `queues`: [`Tasks::transit`] if its state changes, and
@@ -17,12 +18,12 @@
 //!
 //! # Invariants
 //!
-//! * The queue of a task follows from its record, its holds and its keepers. So a snapshot stores no queue.
+//! * The queue of a task follows from its record, its holds and its retention reasons. So a snapshot stores no queue.
 
 mod attempts;
+mod depths;
 mod expiry;
 pub(super) mod holds;
-pub(super) mod keepers;
 pub(super) mod losses;
 pub(super) mod purges;
 pub(super) mod queues;
@@ -30,6 +31,7 @@ mod replay_marks;
 pub(super) mod replays;
 mod reruns;
 mod resubmissions;
+pub(super) mod retention;
 pub(super) mod returned;
 pub(super) mod submission;
 pub(super) mod waiting;
@@ -39,12 +41,12 @@ use crate::state::{ClusterChange, TaskStage, TaskState};
 use crate::types::{ClusterTime, TaskId};
 
 impl Tasks {
-    /// Moves a task to the queue that its holds or its keepers allow. Returns the change for the master, which needs none
-    /// about a task that is new, restored or has ended.
+    /// Moves a task to the queue that its holds or its retention reasons allow. Returns the change for the master,
+    /// which needs none about a task that is new, restored or has ended.
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
         let Some(end) = record.end() else { return self.settle_pending(&record) };
-        if self.may_go(id, Removal::Expiry) {
+        if self.may_remove(id, Removal::Expiry) {
             self.queues.enter(&record);
         } else {
             self.queues.keep(end, id);
@@ -109,7 +111,7 @@ impl Tasks {
     }
 
     pub(super) fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {
-        if self.may_go(id, Removal::Expiry) {
+        if self.may_remove(id, Removal::Expiry) {
             self.queues.expire_at(end, id);
         }
         self.plans.on_end(id);

@@ -90,7 +90,7 @@ impl Tasks {
             visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
         let meant = ended.filter(|&&(&id, stored)| {
             let record = stored.record();
-            purge.filter.accepts(record.submitted(), &record.spec().kind) && self.may_go(id, Removal::CleanUp)
+            purge.filter.accepts(record.submitted(), &record.spec().kind) && self.may_remove(id, Removal::CleanUp)
         });
         let meant: Vec<TaskId> = meant.map(|&(&id, _)| id).collect();
         for &id in &meant {

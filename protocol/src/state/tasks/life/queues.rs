@@ -15,8 +15,8 @@ pub(in crate::state::tasks) struct Queues {
     granted: OrdMap<SessionId, OrdSet<TaskId>>,
     granted_resources: OrdMap<(SessionId, TaskId), Resources>,
     expiring: OrdSet<(ClusterTime, TaskId)>,
-    /// Those of them that linger.
-    lingering: OrdSet<(ClusterTime, TaskId)>,
+    /// The subset of them that is retained for replay.
+    retained: OrdSet<(ClusterTime, TaskId)>,
 }
 
 impl Queues {
@@ -45,15 +45,15 @@ impl Queues {
         &self.expiring
     }
 
-    /// Returns the task that has lingered for the longest time, of those that can expire.
-    pub(super) fn first_lingering(&self) -> Option<TaskId> {
-        self.lingering.get_min().map(|&(_, id)| id)
+    /// Returns the task that has been retained for replay the longest, among the tasks that can expire.
+    pub(super) fn first_retained(&self) -> Option<TaskId> {
+        self.retained.get_min().map(|&(_, id)| id)
     }
 
     /// Returns true if the master finds this task in `waiting` or in `returned`.
     pub(in crate::state::tasks) fn is_queued(&self, task: &Record) -> bool {
         match task.attempts {
-            0 => self.waiting.queue(&task.need()).is_some_and(|queue| queue.contains(&task.place())),
+            0 => self.waiting.queue(&task.requirements()).is_some_and(|queue| queue.contains(&task.place())),
             _ => self.returned.contains(&task.id()),
         }
     }
@@ -74,7 +74,7 @@ impl Queues {
             }
             (None, Some(end)) => {
                 self.expire_at(end, id);
-                self.lingering.extend(task.options.is_lingering().then_some((end, id)));
+                self.retained.extend(task.options.is_retained_for_replay().then_some((end, id)));
             }
             (None, None) if task.attempts > 0 => drop(self.returned.insert(id)),
             (None, None) => self.waiting.insert(task),
@@ -121,6 +121,6 @@ impl Queues {
     /// Takes an ended task out of the queues, so that its record neither expires nor gives way.
     pub(super) fn keep(&mut self, end: ClusterTime, id: TaskId) {
         self.expiring.remove(&(end, id));
-        self.lingering.remove(&(end, id));
+        self.retained.remove(&(end, id));
     }
 }

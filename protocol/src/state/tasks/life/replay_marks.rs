@@ -28,7 +28,7 @@ impl Tasks {
 
     /// Makes the next task of a member the replay of the old one, if the record of that one must stay.
     pub(in crate::state::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
-        if self.version >= Version::V9 || self.may_go(old, Removal::Discard) || !self.is_replayable(old) {
+        if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
             return;
         }
         let key = replay_key(&next.spec.kind, old);

@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use crate::state::answer::require;
-use crate::state::compat::{PackedOptions, replayed_task};
+use crate::state::compat::replayed_task;
 use crate::state::tasks::Tasks;
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::records::record::Record;
 use crate::state::{
-    Depth, Options, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan, TaskSpec, TaskStage,
-    replay_key,
+    Depth, Options, PackedOptions, RefusalCode, Refused, Resumed, Step, TaskChanges, TaskDefinition, TaskPlan,
+    TaskSpec, TaskStage, replay_key,
 };
 use crate::types::TaskId;
 use crate::version::Version;

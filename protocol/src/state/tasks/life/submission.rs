@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::state::bounds::{Share, check_batch, full};
-use crate::state::compat::{self, PackedOptions};
+use crate::state::compat;
 use crate::state::tasks::{Record, Tasks, definition};
-use crate::state::{ClusterChange, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec};
+use crate::state::{
+    ClusterChange, PackedOptions, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec,
+};
 use crate::types::TaskId;
 
 /// Tasks that are recorded together, with the plans and options of some of them by their places.

@@ -8,68 +8,39 @@
 //!
 //! # Invariants
 //!
-//! * A queue contains exactly the pending tasks with its need that have had no attempt and are not held back. No queue
-//!   is empty.
+//! * A queue contains exactly the pending tasks with its requirements that have had no attempt and are not held back.
+//!   No queue is empty.
 //! * Tasks of one queue are ordered by priority, then by age.
-//! * `bytes` is the sum of [`Need::bytes`] over the needs of all tasks, whether they are in a queue or held back.
+//! * `bytes` is the sum of [`Requirements::bytes`] over the requirements of all tasks, whether they are in a queue or
+//!   held back.
 
 mod blocked;
 mod queue;
 mod slot_bound;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
 
 use self::blocked::BlockedTasks;
 pub use self::queue::{Place, Queue};
 use self::slot_bound::SlotBound;
-use crate::state::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
-use crate::state::compat::split_labels;
-use crate::state::compat::{OWN_LABELS, PackedOptions, label_group};
 use crate::state::tasks::features::limits::permits::{Contests, Permits};
 use crate::state::tasks::features::plans::Plans;
 use crate::state::tasks::records::record::Record;
-use crate::state::{Delivery, Depth, Pauses, Resources, TaskDefinition, TaskSpec, WorkerOffer};
+use crate::state::{Delivery, Depth, Pauses, Requirements, TaskSpec, WorkerOffer};
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
-use crate::waits::Unfit;
-
-/// The needs of a task: a worker with the handler of its kind, labels and resources.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Need {
-    /// The task kind.
-    pub kind: String,
-    /// The labels.
-    pub labels: BTreeMap<String, String>,
-    /// The [rounded](Resources::rounded) resources.
-    pub resources: Resources,
-    /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
-    pub is_last_try: bool,
-    /// The depth of the task. Each depth has its own queues, so that the master finds children behind many parents.
-    pub depth: Depth,
-    /// The tenant of the task, or an empty text. No worker needs it. It is a late field, so that the queues of all
-    /// tenants are side by side.
-    pub tenant: String,
-    /// The job of the task. Each job has its own queues, so that the master can pass over one that is at its limit.
-    /// The job of a step has no limit, and there can be very many. So its members share their queues.
-    pub job: Option<JobId>,
-}
-
-/// The first part of a need: the kind and the first label, if there is one.
-pub type Beginning<'a> = (&'a str, Option<(&'a str, &'a str)>);
 
 /// The queues of the tasks that wait for their first attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WaitingTasks {
-    /// The needs are shared, because each change copies a node of these maps while the master has the old one.
-    queues: OrdMap<Arc<Need>, Queue>,
-    /// The numbers of tasks that are held back, by need. No number is zero.
-    held_back: OrdMap<Arc<Need>, u64>,
-    /// The needs of the queues of hooks.
-    hooks: OrdSet<Arc<Need>>,
+    /// The requirements are shared, because each change copies a node of these maps while the master has the old one.
+    queues: OrdMap<Arc<Requirements>, Queue>,
+    /// The numbers of tasks that are held back, by requirements. No number is zero.
+    held_back: OrdMap<Arc<Requirements>, u64>,
+    /// The requirements of the queues of hooks.
+    hooks: OrdSet<Arc<Requirements>>,
     len: usize,
     /// The number of queues whose tasks ask for resources.
     with_resources: usize,
@@ -85,201 +56,25 @@ pub struct WaitingTasks {
     /// The version of the cluster. Only the master's copy has it.
     version: Version,
     slot_bound: SlotBound,
-    /// The tasks without permits whose need is blocked. Only the master's copy has them.
+    /// The tasks without permits whose requirements are blocked. Only the master's copy has them.
     blocked: BlockedTasks,
     /// The contested limits. Only the master's copy has them.
     contests: Option<Arc<Contests>>,
 }
 
-impl Need {
-    /// The number of queues up to which all of them are visited, whatever their tasks need.
-    pub const VISITED_MAX: usize = 64;
-
-    /// The greatest number of tenants that are visited at a time, if there are many queues.
-    pub const TENANTS_VISITED: usize = 64;
-
-    /// Returns what a new task needs.
-    #[must_use]
-    pub fn of(spec: &TaskSpec) -> Self {
-        let (kind, is_last_try) = (spec.kind.clone(), spec.retries == 0);
-        if spec.needs.is_empty() {
-            return Self { kind, is_last_try, ..Self::default() };
-        }
-        Self::new(kind, spec.needs.clone(), is_last_try)
-    }
-
-    /// Returns what a task with this kind and these [needs](TaskSpec::needs) needs.
-    #[must_use]
-    pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
-        let (labels, tenant) = split_labels(needs);
-        Self { kind, labels, is_last_try, tenant, ..Self::default() }
-    }
-
-    /// Returns the same need for this tenant, if there is one.
-    #[must_use]
-    pub fn for_tenant(self, tenant: Option<&str>) -> Self {
-        match tenant {
-            Some(tenant) => Self { tenant: tenant.to_owned(), ..self },
-            None => self,
-        }
-    }
-
-    /// Returns the same need for the tenant, the job, the depth and the resources in these options.
-    #[must_use]
-    pub fn with_options(mut self, options: &PackedOptions) -> Self {
-        if options.is_empty() {
-            return self;
-        }
-        self.resources = options.resources().unwrap_or_default();
-        self.job = options.job().filter(|_| !options.is_child()).map(|job| job.id);
-        self.depth = options.depth();
-        self.for_tenant(options.tenant())
-    }
-
-    /// Returns the need that a task will have when it is recorded.
-    pub(in crate::state::tasks) fn of_definition(TaskDefinition { spec, options, .. }: &TaskDefinition) -> Self {
-        Self::of(spec).with_options(&PackedOptions::from(options.clone()))
-    }
-
-    /// Returns true if the needs differ only in the tenant and the job, if at all.
-    #[must_use]
-    pub fn is_like(&self, other: &Self) -> bool {
-        (&self.resources, &self.kind, &self.labels, self.is_last_try, self.depth)
-            == (&other.resources, &other.kind, &other.labels, other.is_last_try, other.depth)
-    }
-
-    /// Returns the time limit of a task with this need, if it has resources. Only then does it affect the placement.
-    pub(crate) fn time_limit(&self, spec: &TaskSpec) -> Option<Duration> {
-        Some(spec.timeout).filter(|limit| !limit.is_zero() && !self.resources.is_empty())
-    }
-
-    /// Returns the memory of a queue with this need, without its tasks, in bytes.
-    pub(in crate::state::tasks) fn bytes(&self) -> u64 {
-        let label = |(name, value): (&String, &String)| LABEL_BYTES + (name.len() + value.len()) as u64;
-        let labels = self.labels.iter().map(label).sum::<u64>();
-        QUEUE_BYTES + (self.kind.len() + self.tenant.len()) as u64 + labels + self.resources.bytes()
-    }
-
-    /// Returns true if a worker with this offer may run such a task.
-    #[must_use]
-    pub fn is_met_by(&self, offer: &WorkerOffer) -> bool {
-        self.check(offer).is_ok()
-    }
-
-    /// Refuses an offer with which a worker can never run such a task.
-    pub(crate) fn check(&self, offer: &WorkerOffer) -> Result<(), Unfit> {
-        Unfit::KIND.unless(offer.kinds.contains(&self.kind))?;
-        Unfit::LABEL.unless(self.labels.iter().all(|(name, value)| offer.has_label(name, value)))?;
-        Unfit::TOO_SMALL.unless(offer.resources.covers(&self.resources))
-    }
-
-    /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
-    pub(crate) fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
-        offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
-    }
-
-    /// Returns labels that are among the [`Self::offered_labels`] of every worker that meets this need.
-    pub(crate) fn searched_labels(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.labels.iter().map(label_group)
-    }
-
-    /// Returns one need for each kind and first label in a sorted list of `len` entries, or none if the list is so short
-    /// that all entries are visited. `seek` returns the first need of the list from a given one on.
-    pub(crate) fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
-        let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
-        std::iter::successors(first, move |need| {
-            let next_label = need.labels.first_key_value().map(|(name, value)| (name.clone(), format!("{value}\0")));
-            seek(Self { kind: need.kind.clone(), labels: [next_label.unwrap_or_default()].into(), ..Self::default() })
-        })
-    }
-
-    /// Returns the beginnings of all needs that workers with these offers can meet.
-    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<Beginning<'a>> {
-        let mut beginnings = BTreeSet::new();
-        for offer in offers {
-            let firsts: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
-            for kind in &offer.kinds {
-                beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
-            }
-        }
-        beginnings
-    }
-
-    /// Returns the first need with this beginning, in their order.
-    #[must_use]
-    pub fn first_with((kind, label): Beginning<'_>) -> Self {
-        let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Self { kind: kind.to_owned(), labels, ..Self::default() }
-    }
-
-    /// Returns true if this need has this beginning.
-    #[must_use]
-    pub fn begins_with(&self, (kind, label): Beginning<'_>) -> bool {
-        let first = self.labels.first_key_value().map(label_group);
-        self.kind == kind && first == label
-    }
-
-    /// Returns the entries of a sorted list whose needs have this beginning. `list` returns the entries from a need on.
-    ///
-    /// Of needs that are [alike](Self::is_like), those of at most [`Self::TENANTS_VISITED`] tenants are returned. They
-    /// begin with this tenant, and continue with the first one after the last. A need can have several entries.
-    pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
-        beginning: Beginning<'_>,
-        tenant: &str,
-        list: impl Fn(Self) -> I,
-    ) -> Vec<T> {
-        let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
-        while let Some(need) = Self::take_short_runs(list(first), beginning, &mut visited) {
-            let all = Self { tenant: String::new(), job: None, ..need.clone() };
-            let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
-            let later = list(begin.clone()).take_while(|(need, _)| need.is_like(&all));
-            let earlier = list(all.clone()).take_while(|(need, _)| **need < begin);
-            let (mut tenants, mut last) = (0, None);
-            let is_near = |&(need, _): &(&'a Self, T)| {
-                tenants += usize::from(last.replace(&need.tenant) != Some(&need.tenant));
-                tenants <= Self::TENANTS_VISITED
-            };
-            visited.extend(later.chain(earlier).take_while(is_near).map(|(_, entry)| entry));
-            // No tenant has such a long name, so this is after all of them.
-            first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..all };
-        }
-        visited
-    }
-
-    /// Takes the entries with this beginning, until very many needs are alike. Returns one of these needs.
-    fn take_short_runs<'a, T>(
-        list: impl Iterator<Item = (&'a Self, T)>,
-        beginning: Beginning<'_>,
-        taken: &mut Vec<T>,
-    ) -> Option<&'a Self> {
-        let (mut last, mut start) = (None, 0);
-        for (need, entry) in list.take_while(|(need, _)| need.begins_with(beginning)) {
-            if !last.replace(need).is_some_and(|last| last.is_like(need)) {
-                start = taken.len();
-            }
-            taken.push(entry);
-            if taken.len() - start >= Self::TENANTS_VISITED {
-                taken.truncate(start);
-                return Some(need);
-            }
-        }
-        None
-    }
-}
-
 impl WaitingTasks {
     /// Adds a task.
     pub(super) fn insert(&mut self, task: &Record) {
-        let (need, place) = (task.need(), task.place());
-        let bytes = if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
-        if need.depth == Depth::HOOK {
-            self.hooks.insert(Arc::new(need.clone()));
+        let (requirements, place) = (task.requirements(), task.place());
+        let bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
+        if requirements.depth == Depth::HOOK {
+            self.hooks.insert(Arc::new(requirements.clone()));
         }
-        let has_resources = !need.resources.is_empty();
-        let (has_tenant, limit) = (!need.tenant.is_empty(), need.time_limit(task.spec()));
-        let queue = match self.queues.get_mut(&need) {
+        let has_resources = !requirements.resources.is_empty();
+        let (has_tenant, limit) = (!requirements.tenant.is_empty(), requirements.time_limit(task.spec()));
+        let queue = match self.queues.get_mut(&requirements) {
             Some(queue) => queue,
-            None => self.queues.entry(Arc::new(need)).or_default(),
+            None => self.queues.entry(Arc::new(requirements)).or_default(),
         };
         self.with_resources += usize::from(has_resources && queue.is_empty());
         self.bytes += if queue.is_empty() { bytes } else { 0 };
@@ -294,8 +89,8 @@ impl WaitingTasks {
 
     /// Removes a task. Returns true if it was in its queue.
     pub(super) fn remove(&mut self, task: &Record) -> bool {
-        let need = task.need();
-        let Some(queue) = self.queues.get_mut(&need) else { return false };
+        let requirements = task.requirements();
+        let Some(queue) = self.queues.get_mut(&requirements) else { return false };
         let (limit, was_there) = (queue.time_limit(task.place()), queue.remove(task.place()));
         self.with_time_limit -= usize::from(was_there && limit.is_some());
         self.len -= usize::from(was_there);
@@ -303,20 +98,20 @@ impl WaitingTasks {
             self.slot_bound.at_most_once.remove(&task.place().1);
         }
         if queue.is_empty() {
-            self.queues.remove(&need);
-            if need.depth == Depth::HOOK {
-                self.hooks.remove(&need);
+            self.queues.remove(&requirements);
+            if requirements.depth == Depth::HOOK {
+                self.hooks.remove(&requirements);
             }
-            self.with_resources -= usize::from(!need.resources.is_empty());
-            self.with_tenant -= usize::from(!need.tenant.is_empty());
-            self.bytes -= if self.held_back.contains_key(&need) { 0 } else { need.bytes() };
+            self.with_resources -= usize::from(!requirements.resources.is_empty());
+            self.with_tenant -= usize::from(!requirements.tenant.is_empty());
+            self.bytes -= if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
         }
         was_there
     }
 
     /// Takes a task out of its queue until it is released.
     pub(super) fn hold_back(&mut self, task: &Record) {
-        *self.held_back.entry(Arc::new(task.need())).or_default() += 1;
+        *self.held_back.entry(Arc::new(task.requirements())).or_default() += 1;
         self.remove(task);
     }
 
@@ -328,12 +123,12 @@ impl WaitingTasks {
 
     /// Removes a task that is held back.
     pub(super) fn remove_held_back(&mut self, task: &Record) {
-        let need = task.need();
-        let Some(count) = self.held_back.get_mut(&need) else { return };
+        let requirements = task.requirements();
+        let Some(count) = self.held_back.get_mut(&requirements) else { return };
         *count -= 1;
         if *count == 0 {
-            self.held_back.remove(&need);
-            self.bytes -= if self.queues.contains_key(&need) { 0 } else { need.bytes() };
+            self.held_back.remove(&requirements);
+            self.bytes -= if self.queues.contains_key(&requirements) { 0 } else { requirements.bytes() };
         }
     }
 
@@ -358,8 +153,8 @@ impl WaitingTasks {
     }
 
     /// Returns the queues of hooks.
-    pub(crate) fn hooks(&self) -> impl Iterator<Item = (&Need, &Queue)> {
-        self.hooks.iter().map(|need| (&**need, &self.queues[need]))
+    pub(crate) fn hooks(&self) -> impl Iterator<Item = (&Requirements, &Queue)> {
+        self.hooks.iter().map(|requirements| (&**requirements, &self.queues[requirements]))
     }
 
     /// Returns true if any task is held back.
@@ -394,14 +189,14 @@ impl WaitingTasks {
             if last.replace(parts) == Some(parts) {
                 continue;
             }
-            let need = Need::of(spec);
-            if !self.queues.contains_key(&need) && !self.held_back.contains_key(&need) {
-                added.push(need);
+            let requirements = Requirements::of(spec);
+            if !self.queues.contains_key(&requirements) && !self.held_back.contains_key(&requirements) {
+                added.push(requirements);
             }
         }
         added.sort_unstable();
         added.dedup();
-        added.iter().map(Need::bytes).sum()
+        added.iter().map(Requirements::bytes).sum()
     }
 
     /// Returns the ids of the tasks in all queues.
@@ -414,21 +209,28 @@ impl WaitingTasks {
     pub(in crate::state::tasks) fn with_prefix<'a>(
         &'a self,
         prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a Need, &'a OrdSet<Place>)> {
-        let later = self.queues.range::<_, Need>(Need::first_with((prefix, None))..);
-        later.map(|(need, queue)| (&**need, &**queue)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    ) -> impl Iterator<Item = (&'a Requirements, &'a OrdSet<Place>)> {
+        let later = self.queues.range::<_, Requirements>(Requirements::first_with((prefix, None))..);
+        later
+            .map(|(requirements, queue)| (&**requirements, &**queue))
+            .take_while(move |(requirements, _)| requirements.kind.starts_with(prefix))
     }
 
     /// Returns the numbers of tasks that are held back, for the kinds that begin with the prefix.
-    pub(in crate::state::tasks) fn held_back<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Need, u64)> {
-        let later = self.held_back.range::<_, Need>(Need::first_with((prefix, None))..);
-        later.map(|(need, count)| (&**need, *count)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    pub(in crate::state::tasks) fn held_back<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Requirements, u64)> {
+        let later = self.held_back.range::<_, Requirements>(Requirements::first_with((prefix, None))..);
+        later
+            .map(|(requirements, count)| (&**requirements, *count))
+            .take_while(move |(requirements, _)| requirements.kind.starts_with(prefix))
     }
 
-    /// Returns the queue of the tasks with this need.
+    /// Returns the queue of the tasks with these requirements.
     #[must_use]
-    pub fn queue(&self, need: &Need) -> Option<&Queue> {
-        self.queues.get(need)
+    pub fn queue(&self, requirements: &Requirements) -> Option<&Queue> {
+        self.queues.get(requirements)
     }
 
     /// Adds the orders to start no attempts, for the master.
@@ -485,10 +287,10 @@ impl WaitingTasks {
         self.jobs.get(&job).copied().unwrap_or(i64::MAX)
     }
 
-    /// Returns true unless tasks with this need belong to a job that lets no further member start.
+    /// Returns true unless tasks with these requirements belong to a job that lets no further member start.
     #[must_use]
-    pub fn may_start(&self, need: &Need) -> bool {
-        need.job.is_none_or(|job| self.room_of(job) > 0)
+    pub fn may_start(&self, requirements: &Requirements) -> bool {
+        requirements.job.is_none_or(|job| self.room_of(job) > 0)
     }
 
     /// Returns the orders to start no attempts.
@@ -497,43 +299,53 @@ impl WaitingTasks {
         &self.pauses
     }
 
-    /// Returns a need for each beginning that [`Self::for_workers`] finds only with an offer.
-    pub(crate) fn searched_needs(&self) -> impl Iterator<Item = &Need> {
-        let seek = move |from: Need| self.queues.range::<_, Need>(from..).next().map(|(need, _)| &**need);
-        Need::searched(self.queues.len(), seek)
+    /// Returns one set of requirements for each beginning that [`Self::for_workers`] finds only with an offer.
+    pub(crate) fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
+        let seek = move |from: Requirements| {
+            self.queues.range::<_, Requirements>(from..).next().map(|(requirements, _)| &**requirements)
+        };
+        Requirements::searched(self.queues.len(), seek)
     }
 
     /// Returns all queues whose tasks workers with these offers can run, and perhaps others. Those of paused kinds are
     /// left out.
     ///
     /// If there are many queues, only those are visited whose first label one of the workers has. So queues that no
-    /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see [`Need::visit`].
+    /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see
+    /// [`Requirements::visit`].
     #[must_use]
     pub fn for_workers<'a>(
         &'a self,
         offers: impl Iterator<Item = &'a WorkerOffer>,
         tenant: &str,
-    ) -> Vec<(&'a Need, &'a Queue)> {
-        if self.queues.len() <= Need::VISITED_MAX {
+    ) -> Vec<(&'a Requirements, &'a Queue)> {
+        if self.queues.len() <= Requirements::VISITED_MAX {
             let mut all = Vec::with_capacity(self.queues.len());
-            all.extend(self.queues.iter().map(|(need, queue)| (&**need, queue)));
-            all.retain(|(need, _)| !self.pauses.is_paused(&need.kind));
+            all.extend(self.queues.iter().map(|(requirements, queue)| (&**requirements, queue)));
+            all.retain(|(requirements, _)| !self.pauses.is_paused(&requirements.kind));
             return all;
         }
-        let beginnings = Need::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
-        let queues =
-            move |need: Need| self.queues.range::<_, Need>(need..).map(|(need, queue)| (&**need, (&**need, queue)));
+        let beginnings = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
+        let queues = move |requirements: Requirements| {
+            self.queues
+                .range::<_, Requirements>(requirements..)
+                .map(|(requirements, queue)| (&**requirements, (&**requirements, queue)))
+        };
         // Jobs at their limits must not use up the visits.
-        let queues = move |need: Need| queues(need).filter(move |(need, _)| self.may_start(need));
-        beginnings.flat_map(|beginning| Need::visit(beginning, tenant, queues)).collect()
+        let queues = move |requirements: Requirements| {
+            queues(requirements).filter(move |(requirements, _)| self.may_start(requirements))
+        };
+        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, queues)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::cmp::Reverse;
+    use std::collections::BTreeSet;
 
     use super::*;
+    use crate::state::PackedOptions;
     use crate::types::{ClusterTime, Revision};
 
     fn record(spec: &TaskSpec, id: TaskId) -> Record {
@@ -547,7 +359,7 @@ mod tests {
 
     #[test]
     fn no_worker_needs_the_trace_of_a_task() {
-        assert_eq!(Need::of(&spec("a", &[(TaskSpec::TRACE, "00-1-2-01")])), Need::of(&spec("a", &[])));
+        assert_eq!(Requirements::of(&spec("a", &[(TaskSpec::TRACE, "00-1-2-01")])), Requirements::of(&spec("a", &[])));
     }
 
     #[test]
@@ -578,9 +390,12 @@ mod tests {
         };
         let visited = waiting.for_workers([&offer, &offer].into_iter(), "");
         assert!(visited.len() < 10, "{} queues were visited", visited.len());
-        let found: BTreeSet<Need> =
-            visited.into_iter().map(|(need, _)| need.clone()).filter(|need| need.is_met_by(&offer)).collect();
-        assert_eq!(found, fitting.iter().map(Need::of).collect());
+        let found: BTreeSet<Requirements> = visited
+            .into_iter()
+            .map(|(requirements, _)| requirements.clone())
+            .filter(|requirements| requirements.is_met_by(&offer))
+            .collect();
+        assert_eq!(found, fitting.iter().map(Requirements::of).collect());
     }
 
     #[test]
@@ -596,11 +411,11 @@ mod tests {
         let (kinds, labels) = (["a", "b"].map(str::to_owned), [("gpu".to_owned(), "1".to_owned())]);
         let offer = WorkerOffer { slots: 1, kinds: kinds.into(), labels: labels.into(), ..WorkerOffer::default() };
         let (mut tenant, mut seen) = (String::new(), BTreeSet::new());
-        for _ in 0..2 + 1_000 / (Need::TENANTS_VISITED - 1) {
+        for _ in 0..2 + 1_000 / (Requirements::TENANTS_VISITED - 1) {
             let visited = waiting.for_workers([&offer].into_iter(), &tenant);
-            assert_eq!(visited.len(), 2 * Need::TENANTS_VISITED);
-            seen.extend(visited.iter().map(|(need, _)| (*need).clone()));
-            tenant.clone_from(&visited[Need::TENANTS_VISITED - 1].0.tenant);
+            assert_eq!(visited.len(), 2 * Requirements::TENANTS_VISITED);
+            seen.extend(visited.iter().map(|(requirements, _)| (*requirements).clone()));
+            tenant.clone_from(&visited[Requirements::TENANTS_VISITED - 1].0.tenant);
         }
         assert_eq!(seen.len(), 2_000);
     }
@@ -612,7 +427,7 @@ mod tests {
         waiting.insert(&record(&first, TaskId(1)));
         waiting.insert(&record(&second, TaskId(2)));
         waiting.insert(&record(&second, TaskId(2)));
-        assert_eq!(waiting.queue(&Need::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
+        assert_eq!(waiting.queue(&Requirements::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
         waiting.remove(&record(&first, TaskId(2)));
         assert_eq!(waiting.len(), 2, "a task with another priority has another place");
         waiting.remove(&record(&first, TaskId(1)));

@@ -10,10 +10,10 @@
 //! * A once key is taken at least until the `keep` time of its task has ended, unless an operator removes the task.
 
 pub(super) mod counts;
+pub(super) mod failure_history;
 mod prefixes;
 mod recent;
 pub(super) mod record;
-pub(super) mod setbacks;
 pub(super) mod stored_task;
 
 use std::borrow::Cow;
@@ -27,9 +27,8 @@ use self::prefixes::PrefixSizes;
 use self::recent::Recent;
 use self::record::Record;
 use self::stored_task::{StoredTask, Weights};
-use crate::state::compat::PackedOptions;
 use crate::state::digest::Sum;
-use crate::state::{Refused, TaskState};
+use crate::state::{PackedOptions, Refused, TaskState};
 use crate::types::TaskId;
 use crate::version::Version;
 
@@ -57,8 +56,9 @@ pub(super) struct Sizes {
     pub(super) charged: u64,
     /// Those of them in the backlog.
     pub(super) backlog: u64,
-    /// The records that linger. They give way to all other data, so they count for no quota.
-    pub(super) lingering: u64,
+    /// The records that are retained for replay. They are evicted in favour of all other data, so they count for no
+    /// quota.
+    pub(super) retained: u64,
 }
 
 impl Records {
@@ -262,15 +262,15 @@ impl Deref for Records {
 enum Account {
     Backlog,
     Kept,
-    Lingering,
+    Retained,
 }
 
 impl Account {
     fn of(record: &Record) -> Self {
         if record.is_backlog() {
             Self::Backlog
-        } else if record.options.is_lingering() {
-            Self::Lingering
+        } else if record.options.is_retained_for_replay() {
+            Self::Retained
         } else {
             Self::Kept
         }
@@ -293,7 +293,7 @@ impl Sizes {
                 change(&mut self.charged);
             }
             Account::Kept => change(&mut self.charged),
-            Account::Lingering => change(&mut self.lingering),
+            Account::Retained => change(&mut self.retained),
         }
     }
 }

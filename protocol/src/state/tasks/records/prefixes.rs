@@ -23,7 +23,7 @@ impl PrefixSizes {
     /// Returns the sum in which a record counts, if there is one.
     pub(super) fn sum_of(&mut self, record: &Record) -> PrefixSum<'_> {
         let sum = self.sums.get_mut(&record.spec().kind);
-        PrefixSum(sum.filter(|_| !record.options.is_lingering() && !self.yielding.contains(&record.id())))
+        PrefixSum(sum.filter(|_| !record.options.is_retained_for_replay() && !self.yielding.contains(&record.id())))
     }
 
     /// Notes that the record of a task was removed.

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::EXEC;
 use crate::state::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
-use crate::state::compat::PackedOptions;
 use crate::state::digest::{Sum, Tag, fingerprint};
 use crate::state::tasks::definition::policy::AttemptPolicy;
 use crate::state::tasks::features::runners::Runners;
 use crate::state::{
-    Assigned, HistoryEvent, HistoryLine, LiveTask, Need, Options, Place, Setbacks, Site, TaskSpec, TaskState, TaskView,
+    Assigned, FailureHistory, HistoryEvent, HistoryLine, LiveTask, Options, PackedOptions, Place, Requirements, Site,
+    TaskSpec, TaskState, TaskView,
 };
 use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::version::Version;
@@ -202,7 +202,7 @@ impl Record {
         let Some(first) = self.lines.checked_sub(self.history.len() as u64) else { return false };
         self.rehash(first);
         self.digest = 0;
-        (self.state.is_final() || !self.options.is_lingering())
+        (self.state.is_final() || !self.options.is_retained_for_replay())
             && self.history.len() <= MAX_HISTORY
             && self.past.len() <= MAX_PAST
             && self.options.check().is_ok()
@@ -242,7 +242,7 @@ impl Record {
 
     /// Returns its once key, while no other task can have it.
     pub(in crate::state::tasks) fn taken_key(&self) -> Option<&str> {
-        self.spec.once_key.as_deref().filter(|_| !self.options.is_lingering())
+        self.spec.once_key.as_deref().filter(|_| !self.options.is_retained_for_replay())
     }
 
     /// Returns the once key with which its work was submitted.
@@ -271,8 +271,8 @@ impl Record {
     }
 
     /// Returns what the task needs for its first attempt.
-    pub(in crate::state::tasks) fn need(&self) -> Need {
-        Need::of(&self.spec).with_options(&self.options)
+    pub(in crate::state::tasks) fn requirements(&self) -> Requirements {
+        Requirements::of(&self.spec).with_options(&self.options)
     }
 
     /// Returns its place in the queue of its need.
@@ -298,7 +298,7 @@ impl Record {
             | TaskState::Failed { at, .. }
             | TaskState::Cancelled { at, .. }
             | TaskState::Lost { at } => {
-                Some(at + if self.options.is_lingering() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) })
+                Some(at + if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) })
             }
         }
     }
@@ -371,17 +371,17 @@ impl Record {
             attempts: self.attempts,
             not_before: self.not_before(),
             assigned: self.grant(),
-            setbacks: self.setbacks(runners),
+            failure_history: self.failure_history(runners),
         }
     }
 
     /// Returns the failures of earlier attempts, if there were any since the last stored step.
-    pub(in crate::state::tasks) fn setbacks(&self, runners: &Runners) -> Option<Box<Setbacks>> {
+    pub(in crate::state::tasks) fn failure_history(&self, runners: &Runners) -> Option<Box<FailureHistory>> {
         let has_progressed = self.options.has_steps() && (self.failures, self.deaths) == (0, 0);
         if self.attempts == 0 || has_progressed {
             return None;
         }
-        Setbacks::of(self.failures, self.deaths, &self.history, |attempt, node| Site {
+        FailureHistory::of(self.failures, self.deaths, &self.history, |attempt, node| Site {
             worker: runners.worker_of(self.id, attempt).unwrap_or(node),
             gpus: self.options.gpus_of(attempt),
         })

@@ -13,8 +13,7 @@ use std::sync::Arc;
 
 use super::record::{Record, spec_weight};
 use crate::state::bounds::{MAX_PACKED, PACKED_BYTES, QUEUED_BYTES};
-use crate::state::compat::PackedOptions;
-use crate::state::{TaskSpec, TaskStage};
+use crate::state::{PackedOptions, TaskSpec, TaskStage};
 use crate::version::Version;
 use crate::wire;
 

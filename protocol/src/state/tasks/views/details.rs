@@ -88,7 +88,7 @@ numbered! {
 }
 
 impl TaskDetails {
-    /// Returns true if its files may make room for others. A done task lingers because a replay needs its output.
+    /// Returns true if its files may make room for others. A done task is retained because a replay needs its output.
     #[must_use]
     pub fn output_gives_way(&self) -> bool {
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
@@ -194,7 +194,7 @@ impl Tasks {
             TaskPart::Input => details.unmet = self.unmet_of(task),
             TaskPart::View => {
                 details.view = Some(record.view());
-                details.lingers_until = self.lingers_until(&record);
+                details.lingers_until = self.retained_until(&record);
                 if self.version >= Version::V9 {
                     details.dead_followers = self.dead_followers(task);
                 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::bounds::{MAX_PAGE, MAX_PAGE_BYTES};
 use crate::state::tasks::features::schedules::SkippingSchedule;
-use crate::state::tasks::{Need, Tasks};
+use crate::state::tasks::{Requirements, Tasks};
 use crate::state::{Resources, State};
 use crate::types::TaskId;
 
@@ -60,7 +60,7 @@ impl State {
 impl Tasks {
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
         let may_count = !demands.by_resources || self.queues.waiting().has_resources();
-        let mut add = |need: &Need, tasks: usize, example: TaskId| {
+        let mut add = |need: &Requirements, tasks: usize, example: TaskId| {
             // The members of a paused job need no worker.
             if !self.jobs.pauses(example) {
                 demands.add(need, tasks, example);
@@ -76,7 +76,7 @@ impl Tasks {
             add(need, 1, task);
         }
         for task in self.queues.returned().iter().take(RETURNED_MAX) {
-            let need = self.records[task].record().need();
+            let need = self.records[task].record().requirements();
             if need.kind.starts_with(prefix) {
                 add(&need, 1, *task);
             }
@@ -101,7 +101,7 @@ struct Demands {
 type Labels = BTreeMap<String, String>;
 
 impl Demands {
-    fn add(&mut self, need: &Need, tasks: usize, example: TaskId) {
+    fn add(&mut self, need: &Requirements, tasks: usize, example: TaskId) {
         if self.by_resources && need.resources.is_empty() {
             return;
         }

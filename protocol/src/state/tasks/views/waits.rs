@@ -2,7 +2,7 @@
 
 use crate::state::tasks::Tasks;
 use crate::state::tasks::life::holds::Hold;
-use crate::state::{Need, NodeSession, State, TaskStage};
+use crate::state::{NodeSession, Requirements, State, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 use crate::waits::{Blocker, HoldCode, PendingTask, TaskHold, TaskWait, WaitEnd};
 
@@ -20,7 +20,7 @@ impl State {
             self.pauses.is_drained(*node) || outside.as_ref().is_some_and(|it| self.pauses.is_drained(it.via))
         };
         let wait = |PendingTask { task, holds }| {
-            let need = Need::of(&task.spec).with_options(&task.options);
+            let need = Requirements::of(&task.spec).with_options(&task.options);
             let workers = sessions.iter().map(|session| (session.node, &session.offer, is_drained(session)));
             TaskWait { holds, ..TaskWait::from_offers(task.id, &need, workers) }
         };

@@ -71,7 +71,10 @@ fn a_build_comes_back_from_its_label_and_anything_else_is_the_first_release() {
 #[test]
 fn a_task_can_require_a_build() {
     let (needs, offer) = ([(Build::LABEL.to_owned(), "7 x".to_owned())].into(), with_build("7 x"));
-    let need = Need::of(&TaskSpec { needs, ..TaskSpec::new("a", "") });
+    let need = Requirements::of(&TaskSpec { needs, ..TaskSpec::new("a", "") });
     assert!(offer.labels.is_empty() && need.is_met_by(&offer) && !need.is_met_by(&with_build("7 y")));
-    assert_eq!(Need::beginnings([&offer].into_iter()).into_iter().filter(|it| need.begins_with(*it)).count(), 1);
+    assert_eq!(
+        Requirements::beginnings([&offer].into_iter()).into_iter().filter(|it| need.begins_with(*it)).count(),
+        1
+    );
 }

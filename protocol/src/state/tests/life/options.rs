@@ -58,7 +58,7 @@ fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_inpu
         let mut world = World::dated();
         submit(&mut world, TaskSpec::new("a", vec![7; size]), 0, given.clone());
         world.reload();
-        let need = Need::of(&task()).for_tenant(Some("ada"));
+        let need = Requirements::of(&task()).for_tenant(Some("ada"));
         assert_eq!(world.state.waiting_tasks().queue(&need).map(|queue| queue.len()), Some(1));
         assert_eq!(granted(&mut world, TaskId(1)).options.unpack(), given);
         world.reload();

@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use super::{Doubt, Doubts};
-use crate::state::compat::PackedOptions;
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::tasks::Tasks;
-use crate::state::{Delivery, TaskSpec};
+use crate::state::{Delivery, PackedOptions, TaskSpec};
 use crate::types::TaskId;
 use crate::version::Version;
 

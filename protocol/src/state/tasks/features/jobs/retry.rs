@@ -13,10 +13,9 @@ use super::upload::Allowance;
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{check_size, check_spec, fitting_page};
-use crate::state::compat::PackedOptions;
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::{Removal, Tasks};
-use crate::state::{Options, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
+use crate::state::{Options, PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
 use crate::types::{JobId, TaskId};
 
 impl Tasks {

@@ -17,7 +17,7 @@ use crate::state::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BY
 use crate::state::prefix_quotas::{Ceiling, Ceilings};
 use crate::state::tasks::Tasks;
 use crate::state::tokens::Tokens;
-use crate::state::{ChildKey, Need, Pauses, Refusal, RefusalCode, Refused, Step, TaskDefinition};
+use crate::state::{ChildKey, Pauses, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition};
 use crate::types::JobId;
 use crate::version::Version;
 
@@ -184,8 +184,8 @@ impl Tasks {
 
     /// Returns the memory of the queues that these members add, in bytes.
     fn bytes_of_queues(&self, members: &[TaskDefinition]) -> u64 {
-        let needs: BTreeSet<Need> = members.iter().map(Need::of_definition).collect_tree();
-        needs.iter().filter(|need| self.queues.waiting().queue(need).is_none()).map(Need::bytes).sum()
+        let needs: BTreeSet<Requirements> = members.iter().map(Requirements::of_definition).collect_tree();
+        needs.iter().filter(|need| self.queues.waiting().queue(need).is_none()).map(Requirements::bytes).sum()
     }
 }
 

@@ -8,7 +8,7 @@ use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::state::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::state::tasks::Tasks;
-use crate::state::{ClusterChange, Need, Refused, Step, TaskStage, WorkerOffer};
+use crate::state::{ClusterChange, Refused, Requirements, Step, TaskStage, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, Revision, TaskId};
 use crate::version::Version;
 
@@ -157,9 +157,10 @@ impl Tasks {
         };
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
-            let (need, is_fresh) = (record.need(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
+            let (need, is_fresh) =
+                (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
-            let need = if seat.is_some() { need } else { Need { kind: need.kind, ..Need::default() } };
+            let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             task.describe(need, record.spec(), is_fresh);
         }
         self.permits.insert(id, task);

@@ -56,7 +56,7 @@ impl State {
         if self.tasks.stage(task) != Some(TaskStage::Pending) || self.tasks.workflows.is_asleep(task) {
             return false;
         }
-        let need = self.tasks.records[&task].record().need();
+        let need = self.tasks.records[&task].record().requirements();
         // An outside worker offers no slot while it is too busy to poll.
         let takes_tasks = |it: &Run| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
         let mut workers = self.nodes.sessions().iter().map(|(_, session)| &session.holder);

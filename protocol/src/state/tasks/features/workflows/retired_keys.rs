@@ -18,12 +18,12 @@ use super::bounds::RETIRED_KEY_KEEP;
 use super::child_keys::{Place, place_of};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::MAX_EXPIRED_AT_ONCE;
-use crate::state::compat::{PackedOptions, replayed_task, schedule_of};
+use crate::state::compat::{replayed_task, schedule_of};
 use crate::state::digest::Tag;
 use crate::state::table::{Row, Table};
 use crate::state::tasks::definition::once_keys::is_drawn_key;
 use crate::state::tasks::{Record, Tasks};
-use crate::state::{Options, TaskSpec, TaskStage};
+use crate::state::{Options, PackedOptions, TaskSpec, TaskStage};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Need, Place, WaitingTasks};
+use super::{Place, Requirements, WaitingTasks};
 use crate::state::tasks::features::limits::permits::{Permits, Stage};
 use crate::state::tasks::records::stored_task::StoredTask;
 use crate::types::TaskId;
@@ -14,7 +14,7 @@ use crate::types::TaskId;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockedTasks {
     /// The tasks by their kind, labels and resources. Only a record has the whole need, because its depth can change.
-    tasks: OrdSet<(Arc<Need>, TaskId)>,
+    tasks: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The records of all tasks. Empty if `tasks` is, because a copy makes each change of a record more expensive.
     records: OrdMap<TaskId, StoredTask>,
 }
@@ -36,13 +36,14 @@ impl WaitingTasks {
     }
 
     /// Returns the first such task of each blocked need with resources.
-    pub(crate) fn blocked(&self) -> impl Iterator<Item = (Place, Need)> {
+    pub(crate) fn blocked(&self) -> impl Iterator<Item = (Place, Requirements)> {
         let BlockedTasks { tasks, records } = &self.blocked;
-        let firsts =
-            std::iter::successors(tasks.get_min(), move |(need, _)| tasks.get_next(&(need.clone(), TaskId(u64::MAX))));
-        firsts.filter(|(need, _)| !need.resources.is_empty()).map(move |(_, id)| {
+        let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
+            tasks.get_next(&(requirements.clone(), TaskId(u64::MAX)))
+        });
+        firsts.filter(|(requirements, _)| !requirements.resources.is_empty()).map(move |(_, id)| {
             let record = records.get(id).expect("a pending task has a record").record();
-            (record.place(), record.need())
+            (record.place(), record.requirements())
         })
     }
 

@@ -6,20 +6,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::deadlocks::Vertex;
 use crate::state::tasks::Tasks;
-use crate::state::{ClusterChange, Depth, Options, Step, TaskStage};
 use crate::types::TaskId;
 
 impl Tasks {
-    /// Moves the tasks that a waiting attempt needs below it.
-    pub(in crate::state::tasks) fn deepen_awaited(&mut self, waiter: TaskId, step: &mut Step<'_>) {
-        let Some(depth) = self.records.get(&waiter).map(|it| it.record().options.depth().below()) else { return };
-        for task in self.needed_by(waiter) {
-            self.deepen(task, depth, step);
-        }
-    }
-
     /// Returns a task and the nearest ones that it waits for, directly or through others.
-    fn needed_by(&self, waiter: TaskId) -> BTreeSet<TaskId> {
+    pub(in crate::state::tasks) fn needed_by(&self, waiter: TaskId) -> BTreeSet<TaskId> {
         let (mut found, mut open) = (BTreeSet::new(), VecDeque::from([waiter]));
         while found.len() < NEEDED_MAX
             && let Some(task) = open.pop_front()
@@ -37,19 +28,6 @@ impl Tasks {
         let members = self.reports.awaited_by(waiter).into_iter().flat_map(|task| self.jobs.pending_from(task));
         found.extend(members.take(NEEDED_MAX));
         found
-    }
-
-    /// Gives a task at least this depth, if it waits for its first attempt. The master has its own copy of any other.
-    pub(in crate::state::tasks) fn deepen(&mut self, id: TaskId, depth: Depth, step: &mut Step<'_>) {
-        let pending = self.records.get(&id).filter(|stored| stored.stage() == TaskStage::Pending);
-        if pending.map(|stored| stored.record()).is_none_or(|it| it.attempts > 0 || it.options.depth() >= depth) {
-            return;
-        }
-        self.permits.set_depth(id, depth);
-        self.requeue(id, |record| record.options = Options { depth, ..record.options.unpack() }.into());
-        if self.is_queued(id) {
-            step.changes.push(ClusterChange::Due(id));
-        }
     }
 }
 

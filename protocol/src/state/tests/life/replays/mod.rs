@@ -1,9 +1,9 @@
-//! Tests of work that runs again (D45), and of the dead tasks that linger for it (D46).
+//! Tests of work that runs again (D45), and of the dead tasks that are retained for it (D46).
 
 mod hooks;
 mod lineages;
-mod lingering;
 mod requests;
+mod retention;
 mod sequences;
 
 use super::*;

@@ -17,7 +17,7 @@ use super::lines::{first, line};
 use super::recall::set;
 use super::turns::Position;
 use super::{LimitedTask, Permits};
-use crate::state::{Depth, Need};
+use crate::state::{Depth, Requirements};
 use crate::types::{JobId, TaskId};
 
 /// The tasks of all lanes.
@@ -37,7 +37,7 @@ pub(super) struct Lane {
     job: Option<JobId>,
     priority: i32,
     first_try: FirstTry,
-    need: Arc<Need>,
+    need: Arc<Requirements>,
     /// A tenant avoids the workers at which its own tasks fail.
     tenant: Arc<str>,
 }

@@ -9,7 +9,7 @@ use super::lanes::FirstTry;
 use super::turns::PermitSeat;
 use crate::state::digest::{Tag, fingerprint};
 use crate::state::tasks::features::limits::{TaskLimits, weight};
-use crate::state::{Need, TaskSpec};
+use crate::state::{Requirements, TaskSpec};
 use crate::types::{ClusterTime, JobId, TaskId};
 
 /// A task that names limits.
@@ -24,7 +24,7 @@ pub(in crate::state) struct LimitedTask {
     pub(in crate::state::tasks) seat: Option<PermitSeat>,
     /// The kind, the labels and the resources of the task, from its record.
     #[serde(skip)]
-    pub(super) need: Arc<Need>,
+    pub(super) need: Arc<Requirements>,
     /// The tenant of the task, from its record.
     #[serde(skip)]
     pub(super) tenant: Arc<str>,
@@ -100,12 +100,12 @@ impl LimitedTask {
     }
 
     /// Takes the facts that the record of the task has.
-    pub(in crate::state::tasks) fn describe(&mut self, need: Need, spec: &TaskSpec, is_fresh: bool) {
+    pub(in crate::state::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
         let time_limit = need.time_limit(spec);
-        let Need { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
+        let Requirements { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
         self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
         self.job = job.filter(|_| !self.names.is_empty());
-        self.need = Arc::new(Need { kind, labels, resources, ..Need::default() });
+        self.need = Arc::new(Requirements { kind, labels, resources, ..Requirements::default() });
         if !tenant.is_empty() {
             self.tenant = tenant.into();
         }

@@ -24,20 +24,20 @@ use super::lines::first;
 use super::needs::Needs;
 use super::turns::Position;
 use super::{Account, LimitedTask, Permits, Stage};
-use crate::state::{Need, WorkerOffer};
+use crate::state::{Requirements, WorkerOffer};
 use crate::types::{NodeId, TaskId};
 
 /// The tasks that blocked needs and priorities concern.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
     /// The tasks that are admitted or on standby, by need.
-    pub(super) by_need: OrdSet<(Arc<Need>, TaskId)>,
+    pub(super) by_need: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The admitted tasks, by limit, in the order of the lines.
     pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
     /// The tasks that are in no line because their need was blocked, by need.
-    paused: OrdSet<(Arc<Need>, TaskId)>,
+    paused: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The blocked needs with admitted tasks, and the other needs with tasks in `paused`.
-    unsettled: OrdSet<Arc<Need>>,
+    unsettled: OrdSet<Arc<Requirements>>,
     /// The limits without room of which an admitted task has a permit, and the first one in line a higher priority.
     overtaken: OrdSet<Arc<str>>,
     /// The keys of which an admitted task is the present one, and the first one in line has a higher priority.
@@ -56,7 +56,7 @@ impl Recalls {
         first_of(if is_blocked { &self.by_need } else { &self.paused }, need)
     }
 
-    fn review(&mut self, needs: &Needs, need: &Arc<Need>) {
+    fn review(&mut self, needs: &Needs, need: &Arc<Requirements>) {
         let wrong = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
         if first_of(wrong, need).is_some() {
             self.unsettled.insert(need.clone());
@@ -68,13 +68,16 @@ impl Recalls {
 
 impl Permits {
     /// Returns the tasks that are in no line because their need is blocked, of the kinds that begin with the prefix.
-    pub(in crate::state::tasks) fn blocked<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Need, TaskId)> {
-        let later = self.recalls.paused.range((Arc::new(Need::first_with((prefix, None))), TaskId(0))..);
+    pub(in crate::state::tasks) fn blocked<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Requirements, TaskId)> {
+        let later = self.recalls.paused.range((Arc::new(Requirements::first_with((prefix, None))), TaskId(0))..);
         later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
 
     /// Returns a cheap copy of all these tasks.
-    pub(in crate::state::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Need>, TaskId)> {
+    pub(in crate::state::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Requirements>, TaskId)> {
         self.recalls.paused.clone()
     }
 
@@ -98,7 +101,7 @@ impl Permits {
         self.change_needs(Needs::follow_offers);
     }
 
-    fn change_needs(&mut self, change: impl FnOnce(&mut Needs) -> Vec<Arc<Need>>) {
+    fn change_needs(&mut self, change: impl FnOnce(&mut Needs) -> Vec<Arc<Requirements>>) {
         for need in change(&mut self.needs) {
             self.recalls.review(&self.needs, &need);
         }
@@ -187,7 +190,7 @@ pub(super) fn set<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, is_member: b
 }
 
 /// Returns the first of the tasks with this need.
-fn first_of(tasks: &OrdSet<(Arc<Need>, TaskId)>, need: &Arc<Need>) -> Option<TaskId> {
+fn first_of(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requirements>) -> Option<TaskId> {
     tasks.get_next(&(need.clone(), TaskId(0))).filter(|(found, _)| found == need).map(|(_, id)| *id)
 }
 

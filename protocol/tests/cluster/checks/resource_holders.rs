@@ -1,17 +1,18 @@
-//! The law of keepers: tasks of the top depth with memory borrow processors from each other only if these are overdue (M14).
+//! The law of resource holders: tasks of the top depth with memory borrow processors from each other only if these are
+//! overdue (M14).
 
 use std::collections::BTreeMap;
 
-use protocol::state::{ClusterChange, Depth, MasterView, Need, NodeSession, Options, Resources, State};
+use protocol::state::{ClusterChange, Depth, MasterView, NodeSession, Options, Requirements, Resources, State};
 use protocol::{Epoch, SessionId};
 
 use crate::checks::check::Verdict;
 
 /// The most processors that each session has offered to these tasks. A grant may rest on an earlier offer.
 #[derive(Default)]
-pub struct KeeperBounds(BTreeMap<SessionId, u64>);
+pub struct ResourceHolderBounds(BTreeMap<SessionId, u64>);
 
-impl KeeperBounds {
+impl ResourceHolderBounds {
     /// Notes an offer, or checks a grant.
     pub fn follow(&mut self, change: &ClusterChange, state: &State) -> Verdict {
         if let ClusterChange::NodeOpened(opened) = change {
@@ -24,7 +25,7 @@ impl KeeperBounds {
             && let Some(grant) = granted.assigned.filter(|_| counts(&granted.options.unpack()))
             && let Some(&most) = self.0.get(&grant.session)
         {
-            let all = keepers(grant.session, &state.master_view(Epoch(0)));
+            let all = resource_holders(grant.session, &state.master_view(Epoch(0)));
             let used: u64 = all.into_iter().filter(counts).map(|it| it.resources.cpus).sum();
             if used > most {
                 return Err(format!("M14 the keepers of one depth have {used} of {most} processors at {}", grant.node));
@@ -34,22 +35,23 @@ impl KeeperBounds {
     }
 }
 
-/// Returns true if a task is a keeper that needs a loan, and is not the first below all waiting keepers.
-pub fn may_have_margin(need: &Need, worker: &NodeSession, view: &MasterView) -> bool {
-    worker.offer.keeper_room.filter(|_| is_keeper(&need.resources)).is_some_and(|room| {
-        let all = keepers(worker.session, view);
+/// Returns true if a task is a resource holder that needs a loan, and is not the first below all waiting resource
+/// holders.
+pub fn may_have_margin(need: &Requirements, worker: &NodeSession, view: &MasterView) -> bool {
+    worker.offer.keeper_room.filter(|_| is_resource_holder(&need.resources)).is_some_and(|room| {
+        let all = resource_holders(worker.session, view);
         let cpus: u64 = all.iter().map(|it| it.resources.cpus).sum();
         let borrows = all.len() >= room.slots as usize || cpus + need.resources.cpus > room.cpus;
         borrows && (need.depth <= room.deepest || all.iter().any(|it| it.depth == need.depth))
     })
 }
 
-/// Returns the options of each keeper at a worker.
-fn keepers(session: SessionId, view: &MasterView) -> Vec<Options> {
+/// Returns the options of each resource holder at a worker.
+fn resource_holders(session: SessionId, view: &MasterView) -> Vec<Options> {
     let own = view.tasks.iter().filter(|task| task.assigned.is_some_and(|it| it.session == session));
-    own.map(|task| task.options.unpack()).filter(|it| is_keeper(&it.resources)).collect()
+    own.map(|task| task.options.unpack()).filter(|it| is_resource_holder(&it.resources)).collect()
 }
 
-fn is_keeper(asked: &Resources) -> bool {
+fn is_resource_holder(asked: &Resources) -> bool {
     asked.iter().any(|(name, amount)| name != "cpus" && amount > 0)
 }

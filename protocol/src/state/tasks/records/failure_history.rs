@@ -10,7 +10,7 @@ use crate::types::{ClusterTime, NodeId};
 
 /// The sites at which earlier attempts of a task failed or were lost, and the numbers of these attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Setbacks {
+pub struct FailureHistory {
     /// Attempts that failed or timed out.
     pub failures: u32,
     /// Attempts whose worker died. From [`MAX_DEATHS`](crate::state::bounds::MAX_DEATHS) on, they are failures, too.
@@ -58,19 +58,20 @@ impl From<NodeId> for Site {
 
 impl LiveTask {
     pub(crate) fn failed_on(&self) -> &[Site] {
-        self.setbacks.as_ref().map_or(&[], |setbacks| &setbacks.failed_on)
+        self.failure_history.as_ref().map_or(&[], |failure_history| &failure_history.failed_on)
     }
 }
 
-impl Setbacks {
-    /// Computes the setbacks from the history of a task. Returns `None` if nothing went wrong, which is the usual case.
+impl FailureHistory {
+    /// Computes the failure history from the history lines of a task. Returns `None` if nothing went wrong, which is
+    /// the usual case.
     pub(in crate::state::tasks) fn of(
         failures: u32,
         deaths: u32,
         history: &VecDeque<HistoryLine>,
         site_of: impl Fn(u32, NodeId) -> Site,
     ) -> Option<Box<Self>> {
-        let mut setbacks = Self { failures, deaths, ..Self::default() };
+        let mut failure_history = Self { failures, deaths, ..Self::default() };
         let mut current: Option<(u32, NodeId, ClusterTime)> = None;
         for line in history {
             let is_lost = match &line.what {
@@ -81,8 +82,8 @@ impl Setbacks {
                 HistoryEvent::Failed(_) | HistoryEvent::Released(ReleaseCause::TimedOut) => false,
                 HistoryEvent::Released(ReleaseCause::HandedBack) => continue,
                 HistoryEvent::Released(cause) => {
-                    setbacks.spared += u32::from(*cause == ReleaseCause::NotHeld);
-                    setbacks.lost_at = Some(line.at);
+                    failure_history.spared += u32::from(*cause == ReleaseCause::NotHeld);
+                    failure_history.lost_at = Some(line.at);
                     true
                 }
                 HistoryEvent::Done | HistoryEvent::LateResultRefused(_) | HistoryEvent::Cancelled => continue,
@@ -91,13 +92,13 @@ impl Setbacks {
             let site = site_of(line.attempt, node);
             if is_lost {
                 let ran = Duration::from_millis(line.at.0.saturating_sub(since.0));
-                setbacks.longest = setbacks.longest.max(ran);
-                insert(&mut setbacks.lost_on, site.worker);
+                failure_history.longest = failure_history.longest.max(ran);
+                insert(&mut failure_history.lost_on, site.worker);
             } else {
-                insert(&mut setbacks.failed_on, site);
+                insert(&mut failure_history.failed_on, site);
             }
         }
-        (setbacks != Self::default()).then(|| Box::new(setbacks))
+        (failure_history != Self::default()).then(|| Box::new(failure_history))
     }
 }
 
@@ -130,8 +131,9 @@ mod tests {
             line(90, 4, HistoryEvent::Released(ReleaseCause::NotHeld)),
             line(91, 5, HistoryEvent::Assigned(NodeId(9))),
         ];
-        let setbacks = Setbacks::of(1, 1, &history.into(), |_, node| node.into()).map(|setbacks| *setbacks);
-        let expected = Setbacks {
+        let failure_history =
+            FailureHistory::of(1, 1, &history.into(), |_, node| node.into()).map(|failure_history| *failure_history);
+        let expected = FailureHistory {
             failures: 1,
             deaths: 1,
             spared: 1,
@@ -140,12 +142,12 @@ mod tests {
             longest: Duration::from_millis(60),
             lost_at: Some(ClusterTime(90)),
         };
-        assert_eq!(setbacks, Some(expected));
+        assert_eq!(failure_history, Some(expected));
     }
 
     #[test]
     fn a_task_that_nothing_happened_to_has_none() {
         let history = [line(0, 1, HistoryEvent::Assigned(NodeId(3)))];
-        assert_eq!(Setbacks::of(0, 0, &history.into(), |_, node| node.into()), None);
+        assert_eq!(FailureHistory::of(0, 0, &history.into(), |_, node| node.into()), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The answer to "may this record go?".
+//! Retention: the reasons why the record of a finished task may not be removed yet.
 //!
 //! # Invariants
 //!
@@ -11,7 +11,7 @@ use crate::version::Version;
 
 /// A reason why the record of an ended task is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Keeper {
+enum RetentionReason {
     /// Its last attempt may still run.
     Stopping,
     /// Its children or its undo tasks have not ended.
@@ -48,9 +48,9 @@ pub(in crate::state::tasks) enum Removal {
 }
 
 impl Removal {
-    /// Returns the keepers that prevent it.
-    const fn yields_to(self) -> &'static [Keeper] {
-        use Keeper::*;
+    /// Returns the retention reasons that prevent this removal.
+    const fn prevented_by(self) -> &'static [RetentionReason] {
+        use RetentionReason::*;
         match self {
             Self::Expiry => &[Stopping, Closing, Job, Pin],
             Self::Room | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
@@ -63,16 +63,16 @@ impl Removal {
 
 impl Tasks {
     /// Returns true if this cause may remove the record of an ended task.
-    pub(in crate::state::tasks) fn may_go(&self, id: TaskId, cause: Removal) -> bool {
-        !cause.yields_to().iter().any(|keeper| match keeper {
-            Keeper::Stopping => self.stopping.has(id),
-            Keeper::Closing => self.workflows.is_closing(id),
-            Keeper::Job => self.jobs.has(id),
-            Keeper::Pin => self.pins.has(id),
-            Keeper::UntoldFollower => self.plans.has_followers(id),
-            Keeper::FailedUndo => self.workflows.is_failed_undo(id),
-            Keeper::DeadFollower => self.serves_dead_follower(id),
-            Keeper::ReplayMark => self.marks_replay(id),
+    pub(in crate::state::tasks) fn may_remove(&self, id: TaskId, cause: Removal) -> bool {
+        !cause.prevented_by().iter().any(|reason| match reason {
+            RetentionReason::Stopping => self.stopping.has(id),
+            RetentionReason::Closing => self.workflows.is_closing(id),
+            RetentionReason::Job => self.jobs.has(id),
+            RetentionReason::Pin => self.pins.has(id),
+            RetentionReason::UntoldFollower => self.plans.has_followers(id),
+            RetentionReason::FailedUndo => self.workflows.is_failed_undo(id),
+            RetentionReason::DeadFollower => self.serves_dead_follower(id),
+            RetentionReason::ReplayMark => self.marks_replay(id),
         })
     }
 
@@ -82,9 +82,9 @@ impl Tasks {
         self.version >= Version::V9 && self.unmet.names(id) && has_gone_on()
     }
 
-    /// Removes the record of an ended task with its rows in all tables, if it may go.
+    /// Removes the record of an ended task with its rows in all tables, unless a retention reason prevents it.
     pub(in crate::state::tasks) fn remove(&mut self, id: TaskId, cause: Removal) -> Option<Record> {
-        if !self.may_go(id, cause) {
+        if !self.may_remove(id, cause) {
             return None;
         }
         let record = self.records.erase(id);

@@ -23,7 +23,7 @@ fn a_dead_task_frees_its_key_after_an_hour_and_goes_after_days() {
 }
 
 #[test]
-fn only_dead_tasks_without_a_chosen_keep_linger_and_only_since_version_9() {
+fn only_dead_tasks_without_a_chosen_keep_are_retained_and_only_since_version_9() {
     let mut world = newest();
     let chosen = [MIN_KEEP, STANDARD_KEEP].map(|keep| {
         let mut task = TaskDefinition::from(task());
@@ -45,7 +45,7 @@ fn only_dead_tasks_without_a_chosen_keep_linger_and_only_since_version_9() {
 }
 
 #[test]
-fn lingering_records_take_no_quota_and_the_oldest_unpinned_one_gives_way() {
+fn retained_records_take_no_quota_and_the_oldest_unpinned_one_is_evicted() {
     let mut world = newest();
     let dead = [(); 3].map(|()| world.submit_dead(TaskSpec::new("a", vec![0; 100_000])));
     assert_eq!(world.state.tasks.next_to_give_way(Quota(0), 0), None, "their first hour is certain");

@@ -1,4 +1,7 @@
-//! The choice among the workers for the tasks of one demand.
+//! The search for the best worker for the tasks of one class.
+//!
+//! The search reads workers from the index, the most promising one first, and asks the filter about each. It keeps its
+//! position, so the next task of the class continues where the previous one stopped.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, btree_set};
@@ -6,58 +9,58 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use super::Candidates;
-use crate::master::filter::{Applicant, Rank};
-use crate::master::live_tasks::Wish;
-use crate::master::offer_index::Standing;
-use crate::state::Need;
+use crate::master::filter::{PlacementRequest, WorkerRank};
+use crate::master::live_tasks::TaskClassRef;
+use crate::master::offer_index::LoadRank;
+use crate::state::Requirements;
 use crate::types::{JobId, NodeId};
 
-/// The workers for the tasks of one demand, in the order in which the filter is asked about them.
-pub(in crate::master) struct Choice<'a> {
-    task: Applicant<'a>,
+/// The workers for the tasks of one task class, in the order in which the filter is asked about them.
+pub(in crate::master) struct WorkerSearch<'a> {
+    task: PlacementRequest<'a>,
     /// The workers with room in the index, and those of them that were not read yet.
-    free: &'a BTreeSet<Standing>,
-    unread: btree_set::Range<'a, Standing>,
+    free: &'a BTreeSet<LoadRank>,
+    unread: btree_set::Range<'a, LoadRank>,
     /// The unread workers that may have the spare resources, if the tasks ask for some. They replace `unread`.
     with_spare: Option<Peekable<Box<dyn Iterator<Item = NodeId> + 'a>>>,
     /// The workers that were read and not refused, with lower bounds of their ranks.
-    read: BinaryHeap<Reverse<Rank>>,
+    read: BinaryHeap<Reverse<WorkerRank>>,
     /// The workers that are failing and may get one task as a probe.
     probes: BTreeSet<NodeId>,
 }
 
-impl<'a> Choice<'a> {
+impl<'a> WorkerSearch<'a> {
     /// Returns `None` if no worker has the handler, the labels and the spare resources.
-    pub(in crate::master) fn new(wish: Wish<'a>, candidates: &Candidates<'a>) -> Option<Self> {
-        if wish.need.resources.is_empty() {
-            return Self::ranked(wish, None, candidates);
+    pub(in crate::master) fn new(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Option<Self> {
+        if class.requirements.resources.is_empty() {
+            return Self::ranked(class, None, candidates);
         }
-        let mut with_spare = candidates.ground.workers.offers().with_spare(wish.need)?.peekable();
-        while with_spare.next_if(|&node| !candidates.fits(node, wish.need)).is_some() {}
-        let ranked = Self::ranked(wish, Some(*with_spare.peek()?), candidates)?;
+        let mut with_spare = candidates.cluster.workers.offers().with_spare(class.requirements)?.peekable();
+        while with_spare.next_if(|&node| !candidates.fits(node, class.requirements)).is_some() {}
+        let ranked = Self::ranked(class, Some(*with_spare.peek()?), candidates)?;
         Some(Self { with_spare: Some(with_spare), ..ranked })
     }
 
-    fn ranked(wish: Wish<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
-        let task = Applicant::new(wish, known, candidates)?;
-        let group = candidates.ground.workers.offers().narrowest(wish.need)?;
+    fn ranked(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
+        let task = PlacementRequest::new(class, known, candidates)?;
+        let group = candidates.cluster.workers.offers().narrowest(class.requirements)?;
         let probes = task.blame.probes();
-        let (free, unread) = (&group.free, group.free.range::<Standing, _>(..));
+        let (free, unread) = (&group.free, group.free.range::<LoadRank, _>(..));
         Some(Self { task, free, unread, with_spare: None, read: BinaryHeap::new(), probes })
     }
 
-    /// Returns the need of these tasks. They may have other tenants.
-    pub(in crate::master) fn need(&self) -> &'a Need {
-        self.task.wish.need
+    /// Returns the requirements of these tasks. They may have other tenants.
+    pub(in crate::master) fn requirements(&self) -> &'a Requirements {
+        self.task.class.requirements
     }
 
-    pub(in crate::master) fn wish(&self) -> Wish<'a> {
-        self.task.wish
+    pub(in crate::master) fn class(&self) -> TaskClassRef<'a> {
+        self.task.class
     }
 
     /// Returns the job of these tasks.
     pub(in crate::master) fn job(&self) -> Option<JobId> {
-        self.task.wish.need.job
+        self.task.class.requirements.job
     }
 
     /// Returns true if one of the workers has a free slot.
@@ -65,7 +68,7 @@ impl<'a> Choice<'a> {
         self.least_loaded(candidates).is_some()
     }
 
-    /// Returns the worker for the next task of this demand, if one has room and their job has, too.
+    /// Returns the worker for the next task of this task class, if one has room and their job has, too.
     pub(in crate::master) fn pick(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
         if !candidates.jobs.has(self.job()) {
             return None;
@@ -83,16 +86,16 @@ impl<'a> Choice<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
-        // A worker that was just put back with its present standing needs no second check.
+        // A worker that was just put back with its present load rank needs no second check.
         let mut admitted = None;
         loop {
             self.read_index(candidates);
             let &Reverse(known) = self.read.peek()?;
             if admitted != Some(known) {
-                admitted = candidates.admit(&self.task, known.standing.node).ok();
+                admitted = candidates.admit(&self.task, known.load_rank.node).ok();
             }
             if admitted == Some(known) {
-                return Some(known.standing.node);
+                return Some(known.load_rank.node);
             }
             self.read.pop();
             if let Some(present) = admitted {
@@ -107,7 +110,7 @@ impl<'a> Choice<'a> {
         loop {
             let node = *unread.peek()?;
             match candidates.admit(&self.task, node) {
-                Ok(rank) if rank.blame == self.task.blame.best && !rank.standing.is_busy => return Some(node),
+                Ok(rank) if rank.blame == self.task.blame.best && !rank.load_rank.is_busy => return Some(node),
                 Ok(rank) => self.read.push(Reverse(rank)),
                 Err(_) => {}
             }
@@ -120,10 +123,10 @@ impl<'a> Choice<'a> {
         while self.with_spare.is_none()
             && let Some(&next) = self.unread.clone().next()
             && (candidates.may_prefetch || !next.is_busy)
-            && let at_best = (Rank { blame: self.task.blame.best, standing: next })
+            && let at_best = (WorkerRank { blame: self.task.blame.best, load_rank: next })
             && self.read.peek().is_none_or(|first| at_best < first.0)
         {
-            if next.closed.contains(self.need().depth) {
+            if next.closed.contains(self.requirements().depth) {
                 self.unread = self.free.range((Bound::Excluded(next.last_alike()), Bound::Unbounded));
                 continue;
             }

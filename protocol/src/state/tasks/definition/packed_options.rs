@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::labels::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
 use crate::state::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
+use crate::state::compat::{attached_to, replayed_task, schedule_of};
 use crate::state::tasks::definition::owners::Owner;
 use crate::state::tasks::definition::policy::PolicyChoices;
 use crate::state::{
@@ -164,7 +164,7 @@ impl PackedOptions {
     }
 
     /// Returns [`Options::is_lingering`] without unpacking the list.
-    pub(crate) fn is_lingering(&self) -> bool {
+    pub(crate) fn is_retained_for_replay(&self) -> bool {
         self.numbered().is_some_and(|options| options.is_lingering)
     }
 
@@ -233,7 +233,7 @@ impl PackedOptions {
     }
 
     /// Appends the entries of the variants that this list lacks.
-    pub(super) fn or(mut self, other: Self) -> Self {
+    pub(in crate::state) fn or(mut self, other: Self) -> Self {
         for entry in other.0 {
             if !self.0.iter().any(|known| discriminant(known) == discriminant(&entry)) {
                 self.0.push(entry);

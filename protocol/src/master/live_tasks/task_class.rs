@@ -1,0 +1,156 @@
+//! Task classes: ready tasks that the scheduler can treat alike.
+//!
+//! The class of a task consists of its requirements and of the sites that it avoids because of its failure history. For
+//! example, 1,000 new tasks of one kind form one class. If one of them fails on a worker, its retry forms a second
+//! class, which avoids that worker.
+//!
+//! A **suspect** is a task under which so many workers have died that it may be the cause. Suspects have classes of
+//! their own, because they are placed in isolation.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use crate::master::faults::Faults;
+use crate::mutants::{Bug, is_on};
+use crate::state::bounds::MAX_DEATHS;
+use crate::state::{FailureHistory, LiveTask, Requirements, Site};
+use crate::types::{ClusterTime, TaskId};
+
+/// The class of a task: its requirements, and the sites that it avoids.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(in crate::master) struct TaskClass {
+    /// True for a suspect that waits for a worker on which nothing else begins. It is the first field, so that these
+    /// task classes come last.
+    pub(in crate::master) is_isolated: bool,
+    pub(super) requirements: Requirements,
+    /// Sites at which the task has failed, and workers that were lost while it ran there.
+    avoids: Vec<Site>,
+    /// True if the task waits for a worker that it does not avoid.
+    must_avoid: bool,
+}
+
+/// A borrowed [`TaskClass`].
+#[derive(Clone, Copy, Debug)]
+pub(in crate::master) struct TaskClassRef<'a> {
+    pub(in crate::master) requirements: &'a Requirements,
+    /// The [time limit](Requirements::time_limit) of the task that asks. It can differ within a class.
+    pub(in crate::master) time_limit: Option<Duration>,
+    pub(in crate::master) avoids: &'a [Site],
+    pub(in crate::master) must_avoid: bool,
+    pub(in crate::master) is_isolated: bool,
+}
+
+/// The strictness with which a task avoids the sites in its failure history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::master) enum Avoidance {
+    /// No effect: the task has no failure history, or there are too many task classes.
+    Off,
+    /// Until this time, the task waits for a worker that it does not avoid.
+    Required(ClusterTime),
+    /// Until this time, a suspect waits for any worker on which nothing else begins.
+    Isolated(ClusterTime),
+    /// The task prefers a worker that it does not avoid, but does not wait for it.
+    Preferred,
+}
+
+/// The order of the ready tasks with one task class: highest priority first, then oldest first. Isolated tasks are
+/// ordered by the time in milliseconds that they ran before their worker died. A task that kills its worker mostly does
+/// so soon.
+pub(in crate::master) type TaskRank = (Reverse<i32>, u64, TaskId);
+
+impl TaskClass {
+    /// Returns the task class of a task without a failure history. It sorts first among the classes with these
+    /// requirements.
+    pub(super) fn plain(requirements: Requirements) -> Self {
+        Self { is_isolated: false, requirements, avoids: Vec::new(), must_avoid: false }
+    }
+
+    pub(super) fn of(task: &LiveTask, avoidance: Avoidance) -> Self {
+        let (failure_history, spec) = (task.failure_history.as_deref(), &task.spec);
+        let known = failure_history.filter(|_| avoidance != Avoidance::Off);
+        let sites =
+            |it: &FailureHistory| it.lost_on.iter().map(|&worker| worker.into()).chain(it.failed_on.clone()).collect();
+        let mut avoids: Vec<Site> = known.map_or_else(Vec::new, sites);
+        avoids.sort_unstable();
+        avoids.dedup();
+        let is_last_try = failure_history.map_or(0, |failure_history| failure_history.failures) >= spec.retries;
+        Self {
+            is_isolated: avoidance.is_patient() && known.is_some_and(is_suspect),
+            requirements: Requirements { is_last_try, ..Requirements::of(spec).with_options(&task.options) },
+            avoids,
+            must_avoid: matches!(avoidance, Avoidance::Required(_)),
+        }
+    }
+
+    /// Borrows this class.
+    pub(in crate::master) fn to_ref(&self) -> TaskClassRef<'_> {
+        let Self { is_isolated, requirements, avoids, must_avoid } = self;
+        TaskClassRef { requirements, time_limit: None, avoids, must_avoid: *must_avoid, is_isolated: *is_isolated }
+    }
+}
+
+impl<'a> TaskClassRef<'a> {
+    /// Returns the task class of a task without a failure history.
+    pub(in crate::master) fn plain(requirements: &'a Requirements) -> Self {
+        Self { requirements, time_limit: None, avoids: &[], must_avoid: false, is_isolated: false }
+    }
+
+    /// Returns true if both have the same job and can share a worker search. Their requirements must be
+    /// [alike](Requirements::is_like).
+    pub(in crate::master) fn shares_search_with(&self, other: TaskClassRef<'_>, faults: &Faults) -> bool {
+        self.requirements.job == other.requirements.job
+            && (self.avoids, self.must_avoid, self.is_isolated) == (other.avoids, other.must_avoid, other.is_isolated)
+            && faults.blamed(self.requirements) == faults.blamed(other.requirements)
+    }
+}
+
+impl Avoidance {
+    /// Returns the avoidance for a task that has been ready since `since`.
+    pub(super) fn of(failure_history: Option<&FailureHistory>, since: ClusterTime, now: ClusterTime) -> Self {
+        let Some(failure_history) = failure_history else { return Self::Off };
+        let span = TIMEOUT + trial(Some(failure_history));
+        if is_suspect(failure_history) {
+            return match since + span {
+                until if now < until => Self::Required(until),
+                until if now < until + span => Self::Isolated(until + span),
+                _ => Self::Preferred,
+            };
+        }
+        // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
+        // another worker. Nor does one that has had its wait, and has failed twice at one site.
+        let has_returned = failure_history.failures as usize > failure_history.failed_on.len();
+        let until = if failure_history.failed_on.is_empty() || has_returned { since } else { since + TIMEOUT };
+        if now < until { Self::Required(until) } else { Self::Preferred }
+    }
+
+    fn is_patient(self) -> bool {
+        matches!(self, Self::Required(_) | Self::Isolated(_))
+    }
+}
+
+/// Returns true if so many workers have died under a task that one more could be its end. It may be the cause, or have
+/// run beside the cause.
+pub(in crate::master) fn is_suspect(failure_history: &FailureHistory) -> bool {
+    failure_history.deaths + 1 >= MAX_DEATHS && !is_on(Bug::SuspectsRunTogether)
+}
+
+/// The time after which an attempt is hardly the cause if its worker dies: it has run for longer than the attempts
+/// before it.
+pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Duration {
+    SETTLED + failure_history.map_or(Duration::ZERO, |failure_history| 2 * failure_history.longest)
+}
+
+pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
+    let isolated =
+        task.failure_history.as_ref().filter(|failure_history| avoidance.is_patient() && is_suspect(failure_history));
+    let ran_ms =
+        isolated.map_or(0, |failure_history| u64::try_from(failure_history.longest.as_millis()).unwrap_or(u64::MAX));
+    (Reverse(task.spec.priority), ran_ms, task.id)
+}
+
+/// The time that a task waits for a worker on which it has not failed, or which it has for itself, while another one
+/// has room.
+pub(in crate::master) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time after which an attempt that never lost a worker is hardly the cause of its worker's death.
+pub(in crate::master) const SETTLED: Duration = Duration::from_secs(1);

@@ -1,0 +1,87 @@
+//! The worker searches of one placement, identified by number.
+//!
+//! A search for tasks with resources starts only when it is needed. In a full cluster, the first task usually takes the
+//! only gap, and searches for all the other task sizes would be wasted.
+
+use super::candidates::{Candidates, WorkerSearch};
+use super::live_tasks::TaskClassRef;
+use crate::state::Requirements;
+
+/// The searches of the task classes that a placement visits.
+pub(super) struct WorkerSearches<'a>(Vec<Entry<'a>>);
+
+enum Entry<'a> {
+    Deferred(TaskClassRef<'a>),
+    Open(Box<WorkerSearch<'a>>),
+    /// No worker has room. That lasts, because loads only grow during a placement.
+    Closed,
+}
+
+impl<'a> WorkerSearches<'a> {
+    /// Creates the list for at most `most` searches.
+    pub(super) fn new(most: usize) -> Self {
+        Self(Vec::with_capacity(most))
+    }
+
+    /// Adds the search for a task class, and returns its number.
+    pub(super) fn add(&mut self, class: TaskClassRef<'a>) -> usize {
+        self.0.push(Entry::Deferred(class));
+        self.0.len() - 1
+    }
+
+    /// Returns a search, unless it is closed or has no workers.
+    pub(super) fn get(&mut self, number: usize, candidates: &mut Candidates<'a>) -> Option<&mut WorkerSearch<'a>> {
+        let entry = self.0.get_mut(number)?;
+        if let Entry::Deferred(class) = *entry {
+            let search =
+                if candidates.may_cover(class.requirements) { WorkerSearch::new(class, candidates) } else { None };
+            *entry = search.map_or(Entry::Closed, |search| Entry::Open(Box::new(search)));
+        }
+        if let Entry::Open(search) = entry { Some(search) } else { None }
+    }
+
+    /// Restarts a search for a task with another time limit, which other workers may admit.
+    pub(super) fn adapt(&mut self, number: usize, class: TaskClassRef<'a>) {
+        match self.0.get_mut(number) {
+            Some(Entry::Open(search)) if search.class().time_limit == class.time_limit => {}
+            Some(Entry::Closed) | None => {}
+            Some(entry) => *entry = Entry::Deferred(class),
+        }
+    }
+
+    pub(super) fn close(&mut self, number: usize) {
+        if let Some(entry) = self.0.get_mut(number) {
+            *entry = Entry::Closed;
+        }
+    }
+
+    /// Returns true if a worker of this search has room.
+    pub(super) fn has_room(&mut self, number: usize, candidates: &mut Candidates<'a>) -> bool {
+        self.get(number, candidates).is_some_and(|search| search.has_room(candidates))
+    }
+
+    /// Returns false if no search has room. It drops the last ones that have none, so no search may be added later.
+    pub(super) fn may_have_room(&mut self, candidates: &mut Candidates<'a>) -> bool {
+        while let Some(last) = self.0.last() {
+            let may_have_room = match last.requirements().filter(|requirements| !requirements.resources.is_empty()) {
+                Some(requirements) => candidates.may_cover(requirements),
+                None => self.has_room(self.0.len() - 1, candidates),
+            };
+            if may_have_room {
+                return true;
+            }
+            self.0.pop();
+        }
+        false
+    }
+}
+
+impl<'a> Entry<'a> {
+    fn requirements(&self) -> Option<&'a Requirements> {
+        match self {
+            Self::Deferred(class) => Some(class.requirements),
+            Self::Open(search) => Some(search.requirements()),
+            Self::Closed => None,
+        }
+    }
+}
