@@ -20,7 +20,8 @@ use lab::{bench, demo, dev};
 
 use crate::data::backup;
 
-/// A cluster of identical nodes that elects a master, runs tasks, and provides locks and a key-value store
+/// A fault-tolerant coordination service and task queue: a cluster of identical nodes that elects a master, runs tasks,
+/// and provides leader election, group membership, locks and a key-value store
 #[derive(Debug, Parser)]
 #[command(
     name = "tenure",
@@ -46,16 +47,16 @@ pub(crate) type Cli = CommandLine<Verb>;
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Global {
     /// Output format
-    #[arg(short = 'o', long = "output", global = true, value_enum, default_value = "table", value_name = "FORM")]
+    #[arg(short = 'o', long = "output", global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     pub(crate) format: Format,
-    /// HTTP addresses of nodes, separated by commas [env: TENURE_NODES] [default: the dev or demo cluster that was
-    /// started last and still runs, or else 127.0.0.1:7480]
+    /// HTTP addresses of nodes, separated by commas [env: TENURE_NODES] [default: the most recently started dev or demo
+    /// cluster that is still running, or else 127.0.0.1:7480]
     #[arg(long = "node", global = true, value_name = "ADDR[,ADDR]")]
     pub(crate) nodes: Vec<String>,
     /// Give up after this long [default: 10s; longer for commands that wait for something]
     #[arg(long, global = true, value_parser = parse::duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
-    /// Read the data of a single node, even without a quorum; newer writes may be missing
+    /// Read from a single node, even without a quorum; recent writes may be missing
     #[arg(long, global = true)]
     pub(crate) stale: bool,
     /// Colour the output
@@ -64,7 +65,7 @@ pub(crate) struct Global {
     /// Print ASCII only
     #[arg(long, global = true)]
     pub(crate) ascii: bool,
-    /// Print no notes and no progress
+    /// Suppress notes and progress output
     #[arg(short, long, global = true)]
     pub(crate) quiet: bool,
     #[command(flatten)]
@@ -73,175 +74,179 @@ pub(crate) struct Global {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Run a real job on a local cluster while its master is killed and paused on purpose
+    /// Watch a job on a local cluster survive while the master is deliberately killed and frozen
     Demo(demo::Args),
-    /// Start a cluster on this machine that runs until Ctrl-C
+    /// Start a local development cluster that runs until Ctrl-C
     Dev(dev::Args),
-    /// Run one command on the cluster, with its stdin, its output and its exit code
+    /// Run one command on the cluster, and pass through its stdin, output and exit code
     ///
-    /// The command runs in the current folder, and is not repeated if it fails. Ctrl-C cancels it. stdin is read to its
-    /// end before the command starts, unless it is a terminal.
+    /// The command runs in the current directory, and is not retried if it fails. Ctrl-C cancels it. Unless stdin is a
+    /// terminal, it is read completely before the command starts.
     ///
-    /// Exits with the code of the command, or with 128 plus its signal; with 127 or 126 if it cannot start; and with 124
-    /// at --attempt-timeout, or at --timeout, which includes the wait for a worker.
+    /// The exit code is the command's own, or 128 plus the number of the signal that killed it. It is 127 or 126 if the
+    /// command cannot start, and 124 if --attempt-timeout or --timeout expires. --timeout includes the time spent
+    /// waiting for a worker.
     Run(Box<run::Args>),
     /// List the waiting and running tasks, newest first; with -a, the same as `tenure task ls`
     Ps(task_list::PsArgs),
-    /// Print the output of a task, also while it runs; the same as `tenure task logs`
+    /// Print the output of a running or finished task; the same as `tenure task logs`
     #[command(alias = "log")]
     Logs(task_logs::Args),
-    /// Cancel tasks that have not ended; the same as `tenure task cancel`
+    /// Cancel unfinished tasks; the same as `tenure task cancel`
     Cancel(task_verb::cancel::Args),
-    /// Run a command for every input line, spread over the cluster
+    /// Run a command for every input line, in parallel across the cluster
     Map(Box<map::Args>),
-    /// List named jobs; print their outputs, wait for them, pause, retry, cancel and remove them
+    /// Manage named jobs: list, follow, wait for, pause, retry, cancel and remove them
     ///
-    /// `tenure map --job NAME` creates a job. It goes on without the program that has started it.
+    /// `tenure map --job NAME` creates a job. The job keeps running after the program that started it exits.
     #[command(subcommand)]
     Job(map::job::Verb),
     #[command(flatten)]
     Node(NodeVerb),
-    /// Show the settings of a node, or print an example of its configuration file
+    /// Show the settings of a node, or print an example configuration file
     #[command(subcommand)]
     Config(crate::config::Verb),
-    /// Show the master, or transfer its role to another voter
+    /// Show the master (the Raft leader), or transfer leadership to another voter
     Master {
         #[command(subcommand)]
         verb: Option<roster::MasterVerb>,
     },
     /// Run benchmarks, and compare each result with its target
     Bench(bench::Args),
-    /// Show the state of the cluster and its problems; exits with 4 if the node that answers knows no working master
+    /// Show the state of the cluster and its problems; exits with 4 if the responding node knows of no working master
     Status(status::Args),
-    /// Show problems, nodes, running tasks, kinds of task and full limits, and keep the view up to date
+    /// Show a live view of problems, nodes, running tasks, task types and exhausted limits
     ///
-    /// Without a terminal, it prints the view once.
+    /// If the output is not a terminal, the view is printed once.
     Top,
-    /// Check this machine before a node starts, and a running cluster; name a remedy for each problem
+    /// Check a machine before starting a node, or check a running cluster, and suggest a fix for each problem
     Doctor(Box<crate::doctor::Args>),
-    /// Show what has happened in the cluster: elections, lost nodes, failed tasks and more, in causal order
+    /// Show cluster events in causal order: elections, lost nodes, failed tasks and more
     Events(events::Args),
     /// List the nodes; the same as `tenure node ls`
     Members(members::Args),
     /// Submit a task
     Submit(Box<submit::Args>),
-    /// Show tasks and their output, wait for them, signal and cancel them, remove those that wait, replay those that failed
+    /// Manage tasks: inspect, wait for, signal, cancel, purge and replay them
     #[command(subcommand)]
     Task(task_verb::Verb),
-    /// In the script of a task, run a command unless an earlier attempt has finished it
+    /// Run a command as a durable step of a task's script, so that a retry skips it once it has succeeded
     ///
-    /// If the command succeeds, its stdout is stored under the name, with the effects that it has written to
-    /// TENURE_EFFECTS. Later attempts print that stdout, and neither run the command nor read stdin. If the command fails,
-    /// its exit code is passed on. Later attempts run it again, except with --keep-failure. A command that was stopped by
-    /// a signal to this program counts as failed, even if it exits with 0.
+    /// If the command succeeds, its stdout is stored under the step's name, together with any effects that it wrote to
+    /// TENURE_EFFECTS. Later attempts print the stored stdout without running the command or reading stdin. If the
+    /// command fails, `tenure step` exits with the command's exit code, and later attempts run the command again unless
+    /// you pass --keep-failure. A command that is stopped because `tenure step` received a signal counts as failed,
+    /// even if it exits with 0.
     ///
-    /// An attempt may die before the step is stored, so the command may run twice. It finds a text in TENURE_STEP_KEY that
-    /// is the same in each run.
+    /// An attempt can crash before the step is stored, so the command may run twice. The environment variable
+    /// TENURE_STEP_KEY has the same value in every run of the step, so you can use it as an idempotency key.
     ///
-    /// A stdout above 256 KiB cannot be stored. The step then fails in this attempt and in all later ones, and does not run
-    /// again.
+    /// More than 256 KiB of stdout cannot be stored. In that case the step fails in this attempt and in all later
+    /// attempts, and the command is not run again.
     ///
-    /// Steps with different names may run side by side, but not inside each other.
+    /// Steps with different names may run concurrently, but steps cannot be nested.
     Step(steps::script::Args),
-    /// Say why a task waits, and why it ran more than once
+    /// Explain why a task is waiting, or why it ran more than once
     Explain {
-        /// The id of the task, or its once key
+        /// Id or idempotency key of the task
         task: TaskName,
     },
-    /// List the kinds of task; pause and drain them
+    /// List, pause and drain task types (kinds)
     #[command(subcommand)]
     Kind(kind::Verb),
-    /// Run a command again and again, at certain times or at an interval
+    /// Run a command or task repeatedly, on a cron schedule or at a fixed interval
     #[command(subcommand)]
     Schedule(schedule::Verb),
-    /// Limit how many tasks run at once, or start in a time
+    /// Set concurrency limits and rate limits for tasks
     #[command(subcommand)]
     Limit(limit::Verb),
-    /// Run tasks with a program in any language; list such workers; drain a worker before a restart
+    /// Run an external worker written in any language, list external workers, or drain a worker before a restart
     #[command(subcommand)]
     Worker(worker::Verb),
     /// Call durable actors; list, show and remove them; replay messages that failed
     #[command(subcommand)]
     Actor(actor_verb::Verb),
-    /// Create the secret that protects the traffic between nodes, or print the authority that follows from it
+    /// Create the cluster secret that encrypts traffic between nodes, or print the CA certificate derived from it
     #[command(subcommand)]
     Secret(secret::Verb),
-    /// Let workers join without the secret of the cluster
+    /// Create join tokens, which let workers join without the cluster secret
     #[command(subcommand)]
     JoinToken(join_token::Verb),
-    /// Show how much memory the data takes, or set its quota
+    /// Show how much memory the cluster's data uses, or set its quota
     ///
-    /// The quota limits the memory that tasks, keys, rights and counters may take together on every node that holds
-    /// them. Unfinished tasks may take seven eighths of it.
+    /// The quota limits the total memory that tasks, keys, coordination primitives and counters may use on each node
+    /// that stores them. Unfinished tasks may use up to seven eighths of the quota.
     Quota(quota::Args),
-    /// Save the data of a running cluster in a file, check the file, make a new cluster from it
+    /// Back up a running cluster, verify a backup, or restore a backup as a new cluster
     #[command(subcommand)]
     Backup(backup::Verb),
-    /// Copy the data of another system into the keys of a cluster
+    /// Import data from another system into the key-value store
     #[command(subcommand)]
     Import(zookeeper::Import),
-    /// Copy keys of a cluster into another system
+    /// Export keys to another system
     #[command(subcommand)]
     Export(zookeeper::Export),
-    /// Read and write keys
+    /// Read, write and watch keys in the replicated key-value store
     #[command(subcommand)]
     Kv(kv::Verb),
-    /// Protect files from late writes by previous lock holders
+    /// Use fencing tokens to protect files from late writes by previous lock holders
     #[command(subcommand)]
     Fence(fence::Verb),
     /// List client sessions; run a command with a session; end a session
     #[command(subcommand)]
     Session(session::Verb),
-    /// Run a command while holding a lock
+    /// Run a command while holding a distributed lock
     Lock(rights::lock::Args),
-    /// Run a command while holding the leadership of an election
+    /// Join a leader election, and run a command while this client is the leader
     ///
-    /// Waits until this client leads. --timeout does not limit this wait.
+    /// Waits until this client is elected. --timeout does not limit this wait.
     Elect(rights::elect::Args),
     /// Run a command while holding permits of a semaphore
     ///
-    /// Waits until the permits are free. --timeout does not limit this wait.
+    /// Waits until enough permits are available. --timeout does not limit this wait.
     Sem(rights::sem::Args),
-    /// Share a number of shards with other clients, and run a command for each one held; show their holders
+    /// Divide shards among clients and run a command for each shard held, or show who holds each shard
     Shards(shards::Args),
-    /// Run a command, unless one has already succeeded under the same key
+    /// Run a command, unless a command with the same idempotency key has already succeeded
     ///
-    /// Waits while another client runs one. --timeout does not limit this wait.
+    /// Waits while another client is running a command with this key. --timeout does not limit this wait.
     Once(rights::once::Args),
     /// Wait at a barrier until a given number of clients have arrived
     Barrier(rights::barrier::Args),
-    /// Join a group while a command runs; list the members of a group
+    /// Track group membership: join a group while a command runs, or list a group's members
     #[command(subcommand)]
     Group(rights::group::Verb),
-    /// Add items to a queue; run a command for the first item; list queues
+    /// Use work queues: add items, run a command for the first item, or list the queues
     #[command(subcommand)]
     Queue(rights::queue::Verb),
-    /// Show locks and other rights, their holders, and the number of waiting clients
+    /// Show locks and other coordination primitives, their holders, and the number of waiting clients
     ///
-    /// A right is anything that a client holds with its session: a lock, the leadership of an election, a permit of a
-    /// semaphore, a once key, an item of a queue, or a place in a group or at a barrier.
-    #[command(subcommand)]
+    /// This command covers everything that a client can hold through its session: a lock, the leadership of an
+    /// election, a semaphore permit, the key of `tenure once`, a queue item, or membership in a group or at a barrier.
+    /// The API calls these primitives "rights".
+    #[command(subcommand, alias = "primitive")]
     Right(rights::right::Verb),
     /// Add to counters; read, list and remove them
     #[command(subcommand)]
     Counter(rights::counter::Verb),
-    /// Create, list and revoke tokens, which give permissions to HTTP clients
+    /// Create, list and revoke the access tokens of HTTP clients
     #[command(subcommand)]
     Token(token::Verb),
-    /// Save the nodes of a cluster and the credentials for them, so that other commands need no flags
+    /// Save a cluster's addresses and credentials, so that other commands need no connection flags
     #[command(subcommand)]
     Context(context_verb::Verb),
     /// Print a completion script for a shell
     Completions {
-        /// The shell
+        /// Shell for which the script is generated
         shell: clap_complete::Shell,
     },
-    /// Print the manual page of `tenure`, or write the pages of all commands to a folder
+    /// Print the manual page of `tenure`, or write the pages of all commands to a directory
     Man {
-        /// The folder, which is created if it does not exist
+        /// Directory for the pages; it is created if it does not exist
+        #[arg(value_name = "DIR")]
         folder: Option<PathBuf>,
     },
-    /// Print the release of this program; `tenure node ls` shows those of the nodes
+    /// Print the version of this program; `tenure node ls` shows the versions of the nodes
     Version,
     /// Print help for a command, for the global options, or for the exit codes
     Help(crate::help::Args),
@@ -259,6 +264,6 @@ pub(crate) enum Verb {
 // Building all verbs takes a tenth of a node's start, so this one can be built alone.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Run a node; list and drain the nodes; change which nodes vote
+    /// Run a node, or manage the cluster's nodes: list, drain, promote, demote and remove them
     Node(Box<crate::node::Args>),
 }

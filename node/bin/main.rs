@@ -276,6 +276,8 @@ mod tests {
             assert!(pages.join(name).with_extension("1").exists(), "{name}");
         }
         assert!(!pages.join("tenure-guardian.1").exists(), "this command is hidden");
+        let page = std::fs::read_to_string(pages.join("tenure-kv-get.1")).expect("the page was written");
+        assert!(page.contains("tenure kv get app/colour"), "the examples are missing: {page}");
         let page = manual::page(Cli::command()).expect("memory takes it");
         assert!(String::from_utf8_lossy(&page).contains("elects a master"));
     }

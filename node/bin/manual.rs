@@ -10,14 +10,23 @@ use clap::Command;
 pub(crate) fn page(command: Command) -> Result<Vec<u8>, Diagnostic> {
     let mut page = Vec::new();
     let failed = |error: io::Error| Diagnostic::new(Code::Internal, format!("cannot create the manual page: {error}"));
-    clap_mangen::Man::new(command.disable_help_subcommand(true)).render(&mut page).map_err(failed)?;
+    clap_mangen::Man::new(with_examples(command).disable_help_subcommand(true)).render(&mut page).map_err(failed)?;
     Ok(page)
 }
 
-/// Writes the manual pages of a command and of all its subcommands to a folder, which is created if it does not exist.
+/// Writes the manual pages of a command and of all its subcommands to a directory, which is created if necessary.
 pub(crate) fn write(command: Command, folder: &Path) -> Result<(), Diagnostic> {
+    let command = with_examples(command);
     std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command, folder)).map_err(|error| {
         Diagnostic::new(Code::Usage, format!("cannot write manual pages to {}: {error}", folder.display()))
-            .hint("name a folder that you may write to")
+            .hint("choose a writable directory")
     })
+}
+
+/// Appends the examples to the notes of each command, because `clap_mangen` ignores the text that precedes the help.
+fn with_examples(command: Command) -> Command {
+    let parts = [command.get_after_help(), command.get_before_help()];
+    let parts: Vec<String> = parts.into_iter().flatten().map(ToString::to_string).collect();
+    let command = if parts.is_empty() { command } else { command.after_help(parts.join("\n\n")) };
+    command.mut_subcommands(with_examples)
 }

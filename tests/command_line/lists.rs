@@ -86,7 +86,8 @@ fn a_list_searches_as_much_of_an_input_as_its_help_says() {
     assert_eq!(lines(&cluster, "task ls --command xy -o name"), task);
     assert!(lines(&cluster, "task ls --command xyz -o name").is_empty());
     for verb in ["task ls", "task held ls"] {
-        assert!(lines(&cluster, &format!("{verb} --help")).join(" ").contains("250 bytes"), "{verb}");
+        let help = lines(&cluster, &format!("{verb} --help")).join(" ");
+        assert!(Vec::from_iter(help.split_whitespace()).join(" ").contains("250 bytes"), "{verb}");
     }
 }
 
@@ -200,7 +201,7 @@ fn removing_the_chosen_context_chooses_no_other() {
     for name in ["staging", "production"] {
         assert!(context(&["add", name, "--node", "127.0.0.1:1"]).status.success());
     }
-    assert!(err(&context(&["rm", "staging"])).contains("no context is chosen"));
+    assert!(err(&context(&["rm", "staging"])).contains("no context is selected"));
     let left: serde_json::Value = serde_json::from_slice(&context(&["ls", "-o", "jsonl"]).stdout).expect("one is left");
     assert!(left["name"] == "production" && left["is_current"] == false, "{left}");
     assert_eq!(context(&["rm", "staging"]).status.code(), Some(2));

@@ -37,8 +37,8 @@ const HEAD: &str = "\
 # Configuration of a Tenure node, for `tenure node --config FILE`.
 #
 # Each key is a flag of `tenure node`. Flags and environment variables take precedence. A relative path is relative to
-# the folder of this file, and `~` is the home folder. `tenure config show --config FILE` checks the file, and shows all
-# settings.
+# the directory of this file, and `~` is the home directory. `tenure config show --config FILE` checks the file, and
+# shows all settings.
 ";
 
 #[cfg(test)]

@@ -182,7 +182,7 @@ impl Reader<'_> {
             Some(ContextValue::String(flag)) => flag.strip_prefix("--"),
             _ => None,
         };
-        match keys(&self.node).find(|flag| flag.get_long() == similar) {
+        match keys(&self.node).find(|flag| words::has_name(flag, similar.unwrap_or(key))) {
             Some(flag) => unknown.hint(format!("did you mean `{}`?", flag.get_long().unwrap_or_default())),
             None => unknown.hint("`tenure config example` prints all keys"),
         }
@@ -258,6 +258,7 @@ mod tests {
     fn a_mistake_is_reported_with_its_place_and_a_remedy() {
         for (text, place, why, hint) in [
             ("# ü\n  drian = '3s'", "2:3", "no key `drian`", "did you mean `drain`?"),
+            ("data-dir = 'a'", "1:1", "no key `data-dir`", "did you mean `data`?"),
             ("replace_after = '3s'", "1:1", "no key `replace_after`", "did you mean `replace-after`?"),
             ("xyzzy = 1", "1:1", "no key `xyzzy`", "tenure config example"),
             ("config = 'other.toml'", "1:1", "no key `config`", "tenure config example"),

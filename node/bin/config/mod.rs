@@ -33,8 +33,9 @@ use crate::sources::{Source, Sources};
 /// The verbs under `config`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Verb {
-    /// Show all settings that `tenure node` would have with these flags, and the source of each value; fail if the
-    /// node would refuse them
+    /// Show the settings that `tenure node` would use with these flags, and where each value comes from
+    ///
+    /// Fails if the node would refuse to start with these settings.
     Show(Box<StartArgs>),
     /// Print a configuration file with all keys, their meanings and their defaults
     Example,

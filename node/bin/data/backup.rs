@@ -34,37 +34,41 @@ use crate::data::successor_clock::warn_of_clock;
 /// The verbs under `backup`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Verb {
-    /// Save the data of the running cluster in a file
+    /// Save the data of a running cluster to a file
     ///
-    /// The backup has the state after one log entry, and every write that was acknowledged before the command began.
-    /// The cluster continues to work. --timeout limits each wait for the node, not the whole transfer.
+    /// The backup is a consistent snapshot at one log entry. It includes every write that was acknowledged before the
+    /// command began. The cluster keeps working during the backup. --timeout limits each wait for the node, not the
+    /// whole transfer.
     Save {
-        /// The file, readable only by its owner. An earlier backup there is replaced when the new one is complete. `-`
-        /// writes to stdout
+        /// File to write, or `-` for stdout. Only its owner can read the file. An existing backup is replaced only when
+        /// the new backup is complete
         file: PathBuf,
     },
-    /// Check a backup, and show its content
+    /// Check the integrity of a backup, and summarise its contents
     Verify {
-        /// The file, `-` for stdin
+        /// Backup file, or `-` for stdin
         file: PathBuf,
     },
-    /// Make a new cluster from a backup, when the old one is lost
+    /// Create a new cluster from a backup after the old cluster is lost
     ///
-    /// Creates the data folder of its first node. Clients lose their sessions, and their locks are free when the time
-    /// to live has passed. Old data folders do not fit the new cluster. At-most-once tasks and undo tasks are held: see
-    /// `tenure task held`.
+    /// This command creates the data directory for the first node of the new cluster. Old data directories cannot be
+    /// used in the new cluster. Clients lose their sessions, and their locks are released when the sessions' time to
+    /// live has passed.
+    ///
+    /// At-most-once tasks and undo tasks (compensations) may already have run in the old cluster, so they are held
+    /// until an operator decides. See `tenure task held`.
     Restore(Restore),
 }
 
 /// Flags of `backup restore`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Restore {
-    /// The backup, `-` for stdin
+    /// Backup file, or `-` for stdin
     file: PathBuf,
-    /// Data folder for the first node of the new cluster; it must be empty or missing
-    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    /// Data directory for the first node of the new cluster; it must be empty or not exist yet
+    #[arg(long, visible_alias = "data-dir", env = "TENURE_DATA", default_value = "tenure-data", value_name = "DIR")]
     data: PathBuf,
-    /// Name of the new cluster [default: the name of the old one]
+    /// Name of the new cluster [default: the name of the old cluster]
     #[arg(long, env = "TENURE_CLUSTER", value_parser = parse::cluster)]
     cluster: Option<String>,
 }
@@ -147,13 +151,16 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
         .print(Some(restored), output);
     doubts.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
-    output.note("note: a backup has no output files, task logs or history; `tenure node --store` finds stored outputs");
+    output.note(
+        "note: a backup has no output files, task logs or history; to reach stored outputs, use `tenure node --store`",
+    );
     output.note("Next:");
     output.note(format!("  {}", starting(name, &args.data)));
     let target = saved.state().roster().target;
     if target > 1 {
         output.note(format!(
-            "  then start {} new nodes together, with empty data folders and `tenure node --join ADDRESS`: they become voters",
+            "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
+             they become voters",
             target - 1
         ));
     }
@@ -164,7 +171,7 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
 fn refusal(error: &RestoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
-        RestoreError::NotEmpty { .. } => diagnostic.hint("choose an empty or a new folder with --data"),
+        RestoreError::NotEmpty { .. } => diagnostic.hint("choose an empty or a new directory with --data"),
         RestoreError::Store(StoreError::Full { .. }) => diagnostic.hint("free some disk space, and try again"),
         RestoreError::Store(_) => diagnostic.hint("fix the cause, and try again"),
     }
@@ -180,8 +187,8 @@ fn read(file: &Path) -> Result<Backup, Diagnostic> {
     Backup::read(source).map_err(|error| {
         let diagnostic = Diagnostic::new(Code::Invalid, format!("{}: {error}", file.display()));
         match error {
-            BackupError::Format { .. } => diagnostic.hint("use the release that saved it, or a later one"),
-            BackupError::Foreign => diagnostic.hint("`tenure backup save` makes backups"),
+            BackupError::Format { .. } => diagnostic.hint("use the release that saved it, or a later release"),
+            BackupError::Foreign => diagnostic.hint("`tenure backup save` creates a backup"),
             BackupError::Incomplete { .. } | BackupError::Damaged { .. } => diagnostic.hint("use another backup"),
             BackupError::Io { .. } => diagnostic,
         }
@@ -333,7 +340,10 @@ impl Report {
                 line("backup", format!("{}  {} bytes", self.file, self.bytes));
                 line("cluster", format!("{}  {}", self.cluster, output.paint(Paint::Dim, &self.cluster_id)));
                 line("saved", format!("{saved}  at entry {} of epoch {}", self.index, self.epoch));
-                line("holds", [self.counts(), counted(self.rights, "right"), counted(self.actors, "actor")].join("  "));
+                line(
+                    "holds",
+                    [self.counts(), counted(self.rights, "primitive"), counted(self.actors, "actor")].join("  "),
+                );
                 line("digest", self.digest.clone());
                 if let Some(Restored { cluster, cluster_id, folder, .. }) = restored {
                     let done = output.symbol("✓");

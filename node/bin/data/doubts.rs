@@ -36,16 +36,16 @@ impl Doubts {
         self.at_most_once.warn(output);
         let Some(workflows) = &self.workflows else { return };
         if workflows.is_empty() {
-            output.note("note: unfinished tasks run again. If some of them come to steps:");
+            output.note("note: unfinished tasks run again. If any of them use steps:");
         } else {
             output.note(
-                "warning: these tasks with steps may have gone on in the old cluster, like those that had not begun:",
+                "warning: these workflows, and any that had not started yet, may have continued in the old cluster:",
             );
         }
         for (kind, count) in workflows {
-            output.note(format!("  {} of the kind {}", counted(*count, "task"), kind.escape_debug()));
+            output.note(format!("  {} of type {}", counted(*count, "task"), kind.escape_debug()));
         }
-        output.note("  Their later signals are lost, so send those again. Their later steps run again.");
+        output.note("  Signals that they received since then are lost, so send those again. Later steps run again.");
         output.note("  Their undo tasks and at-most-once children are held when due; see `tenure task held ls`.");
     }
 }
@@ -59,7 +59,7 @@ impl AtMostOnce {
     fn warn(self, output: &Output) {
         let fates = [
             (self.held_tasks, "waiting task", "held until you decide"),
-            (self.schedules, "schedule", "the tasks of missed dates are held, and later dates run"),
+            (self.schedules, "schedule", "missed runs are held, and later runs start normally"),
             (self.undo_tasks, "undo task", "held when due"),
             (self.dead_tasks, "dead task", "held when replayed"),
             (self.lost_tasks, "running task", "lost; see `tenure task dead ls`"),
@@ -67,11 +67,10 @@ impl AtMostOnce {
         if fates.iter().all(|(count, ..)| *count == 0) {
             return;
         }
-        output
-            .note("warning: the old cluster may have run irreversible tasks since. The new one does not repeat them:");
+        output.note("warning: the old cluster may have run irreversible tasks since then. They are not repeated:");
         for (count, what, fate) in fates.into_iter().filter(|(count, ..)| *count > 0) {
             output.note(format!("  {}: {fate}", counted(count, what)));
         }
-        output.note("  When the cluster runs, see `tenure task held ls`, and release or drop each task.");
+        output.note("  When the cluster is running, check `tenure task held ls`, and release or drop each task.");
     }
 }

@@ -30,17 +30,17 @@ use crate::data::successor_clock::warn_of_clock;
 /// Flags of `node recover`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Data folder to recover; its node must be stopped
-    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    /// Data directory to recover; stop its node first
+    #[arg(long, visible_alias = "data-dir", env = "TENURE_DATA", default_value = "tenure-data", value_name = "DIR")]
     data: PathBuf,
-    /// Name of the new cluster [default: the name of the old one]
+    /// Name of the new cluster [default: the name of the old cluster]
     #[arg(long, env = "TENURE_CLUSTER", value_parser = parse::cluster)]
     cluster: Option<String>,
-    /// Show the content of the folder, and change nothing. Compare all folders that are left, and recover the one whose
-    /// last entry has the highest epoch and, within that epoch, the highest index
+    /// Show what the directory contains, and change nothing. Use this to compare all surviving directories, and recover
+    /// the directory whose last log entry has the highest epoch and, within that epoch, the highest index
     #[arg(long)]
     dry_run: bool,
-    /// Confirm that the other voters are lost for good, and do not ask
+    /// Confirm that the other voters are permanently lost, and skip the prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -59,7 +59,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         if output.is_json() {
             output.json(found.report(None));
         }
-        output.note("nothing was changed; without --dry-run, this command makes a new cluster from the folder");
+        output.note("nothing was changed; without --dry-run, this command creates a new cluster from the directory");
         return Ok(Exit::OK);
     }
     if recovery.is_done_already() {
@@ -90,7 +90,8 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     output.note(format!("  {}", starting(&found.name, &args.data)));
     if target > 1 {
         output.note(format!(
-            "  then start {} new nodes together, with empty data folders and `tenure node --join ADDRESS`: they become voters",
+            "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
+             they become voters",
             target - 1
         ));
     }
@@ -209,7 +210,7 @@ impl<'a> Found<'a> {
         let line = |name: &str, value: String| {
             output.line(format!("{} {value}", output.paint(Paint::Dim, &format!("{name:<10}"))));
         };
-        line("folder", self.folder.clone());
+        line("directory", self.folder.clone());
         line("cluster", format!("{}  {}", self.name, output.paint(Paint::Dim, &cluster.to_string())));
         line("node", node.to_string());
         let others = self.others();
@@ -228,43 +229,43 @@ impl<'a> Found<'a> {
         let counts = [
             counted(held.keys, "key"),
             counted(tasks, "task"),
-            counted(held.rights, "right"),
+            counted(held.rights, "primitive"),
             counted(held.sessions, "session"),
         ];
         line("holds", counts.join("  "));
         if !self.remembered.has_vote() {
-            output.note("This node was not a voter. Writes did not wait for it, so it may lack many of them.");
+            output.note("This node was not a voter. Writes did not wait for it, so it may be missing many of them.");
         }
         if self.damaged.is_some() {
             let from = last.index.next();
             output.note(format!(
                 "The log is damaged. Writes from entry {from} on are missing, even if they were acknowledged."
             ));
-            output.note("  The folder of another node may hold them.");
+            output.note("  Another node's directory may contain them.");
         } else if self.remembered.is_alone() {
             output.note("This node is the only voter of its cluster. Start it again: it needs no recovery.");
-            output.note("  Recover this folder only if it is a copy, to make a separate cluster from it.");
+            output.note("  Recover this directory only if it is a copy, to create a separate cluster from it.");
         } else {
             output.note(
-                "Writes may be missing that the other voters acknowledged while this node was disconnected or slow.",
+                "Writes may be missing if the other voters acknowledged them while this node was disconnected or slow.",
             );
             output.note(
-                "  This folder does not show them. If `tenure status` or your monitoring showed a commit index above",
+                "  This directory cannot show them. If `tenure status` or your monitoring showed a commit index above",
             );
-            output.note(format!("  {}, the entries after that one are missing.", last.index));
+            output.note(format!("  {}, the entries after that index are missing.", last.index));
         }
         if !self.remembered.is_alone() {
-            output.note("Recover the folder with the newest last entry: the highest epoch, then the highest index.");
-            output.note("  Check every folder that is left with --dry-run before you recover one.");
+            output.note("Recover the directory with the newest last entry: the highest epoch, then the highest index.");
+            output.note("  Check every surviving directory with --dry-run before you choose one.");
         }
-        output.note("The recovery makes a new cluster with all data above, and with this node as its only voter.");
         output.note(
-            "  New revisions and fences are above all old ones. Clients lose their sessions. The old files are kept.",
+            "The recovery creates a new cluster with the data shown above, and with this node as its only voter.",
         );
-        output.note(
-            "  The other voters must be lost for good. Otherwise the old cluster may continue beside the new one.",
-        );
-        output.note("  Other nodes join the new cluster with empty data folders. It does not accept old ones.");
+        output.note("  New revisions and fencing tokens are higher than all old ones.");
+        output.note("  Clients lose their sessions. The old files are kept.");
+        output.note("  The other voters must be permanently lost. Otherwise the old cluster may keep running as well.");
+        output
+            .note("  Other nodes must join the new cluster with empty data directories. Old directories are rejected.");
     }
 
     fn report<'b>(&'b self, recovered: Option<Recovered<'b>>) -> Report<'b> {
@@ -325,13 +326,13 @@ fn agrees(output: &Output) -> Result<bool, Diagnostic> {
     if !std::io::stdin().is_terminal() || output.is_json() {
         return Err(Diagnostic::new(
             Code::Usage,
-            "nothing was changed: confirm that the other voters are lost for good",
+            "nothing was changed: confirm that the other voters are permanently lost",
         )
-        .hint("check the folder with --dry-run, then add --yes"));
+        .hint("check the directory with --dry-run, then add --yes"));
     }
     let mut err = std::io::stderr().lock();
-    let asked =
-        write!(err, "Are the other voters lost for good, and shall this be done? [y/N] ").and_then(|()| err.flush());
+    let asked = write!(err, "Are the other voters permanently lost, and do you want to continue? [y/N] ")
+        .and_then(|()| err.flush());
     let mut answer = String::new();
     let read = asked.and_then(|()| std::io::stdin().read_line(&mut answer));
     read.map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read the answer: {error}")))?;
@@ -343,11 +344,10 @@ fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     let folder = args.data.display();
     match error {
-        RecoveryError::NoData(_) => diagnostic.hint("set --data to the data folder of a surviving node"),
+        RecoveryError::NoData(_) => diagnostic.hint("set --data to the data directory of a surviving node"),
         RecoveryError::Unrecoverable { why: Unrecoverable::Unreadable(_), .. } => diagnostic.hint(OTHER_FOLDER),
-        RecoveryError::Unrecoverable { .. } => {
-            diagnostic.hint("recover the folder of a voter; `tenure node ls` shows the roles while a node runs")
-        }
+        RecoveryError::Unrecoverable { .. } => diagnostic
+            .hint("recover the directory of a voter; `tenure node ls` shows the roles while a node is running"),
         RecoveryError::Store(StoreError::InUse { .. }) => {
             diagnostic.hint(format!("stop that node first; its data stays in {folder}, even if it has no quorum"))
         }
@@ -361,11 +361,12 @@ fn failure(error: &StoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
         StoreError::Full { .. } => {
-            diagnostic.hint("free as much disk space as the folder uses, and try again; no data was lost")
+            diagnostic.hint("free as much disk space as the directory uses, and try again; no data was lost")
         }
         StoreError::Format { .. } => diagnostic.hint("use the version of the program that wrote it"),
         _ => diagnostic.hint("fix the cause, and try again; no data was lost"),
     }
 }
 
-const OTHER_FOLDER: &str = "the folder was not changed; keep it, and recover the folder of another voter or a backup";
+const OTHER_FOLDER: &str =
+    "the directory was not changed; keep it, and recover another voter's directory or restore a backup";

@@ -10,15 +10,15 @@ pub(crate) fn warn_of_clock(state: &State, saved_ms: Option<u64>, output: &Outpu
     let Some(doubt) = doubt(state, saved_ms, actors::unix_ms()) else { return };
     output.note(format!("warning: the clock of this machine shows {:.0}, {doubt}", Timestamp::now()));
     output
-        .note("  The new fences may be below those of an earlier restore or recovery, and above those of a later one.");
-    output.note("  If the clock is wrong, set it, and make the new cluster again before you start a node.");
+        .note("  New fencing tokens may be out of order with the tokens of earlier or later restores and recoveries.");
+    output.note("  If the clock is wrong, correct it, and create the new cluster again before you start a node.");
 }
 
 fn doubt(state: &State, saved_ms: Option<u64>, now_ms: u64) -> Option<&'static str> {
     if saved_ms.is_some_and(|saved_ms| saved_ms.saturating_sub(now_ms) > SKEW_MS) {
         return Some("which is before the backup was saved");
     }
-    is_clock_unfit(state, now_ms).then_some("which does not fit the revisions in this data")
+    is_clock_unfit(state, now_ms).then_some("which is inconsistent with the revisions in this data")
 }
 
 /// The difference between the clocks of two machines that is no reason for a warning.

@@ -33,7 +33,7 @@ fn judge_certificate(file: &str, refusal: impl Fn(u64) -> Option<String>) -> Fin
     };
     Finding::new(level, "certificate", format!("certificate in {file}"), value)
         .should_be("valid for two more weeks")
-        .remedy("get a new one from the authority in --tls-ca; SIGHUP makes the node read it")
+        .remedy("get a new certificate from the CA in --tls-ca, and send SIGHUP to reload it")
 }
 
 /// Time for which a certificate should still be valid, in seconds.

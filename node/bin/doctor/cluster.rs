@@ -116,16 +116,20 @@ fn judge_voters(roster: &RosterStatus) -> Vec<Finding> {
     };
     let (level, remedy) = match voters {
         0 => return Vec::new(),
-        1 => (Level::Warning, format!("all data is lost with the disk of this voter; {more}")),
-        2 => (Level::Warning, format!("nothing works without one of the two; {more}")),
-        4 | 6 => (Level::Note, "promote or demote one node: an even number survives no more failures".to_owned()),
+        1 => (Level::Warning, format!("all data is lost if this voter's disk fails; {more}")),
+        2 => (Level::Warning, format!("the cluster stops if either voter fails; {more}")),
+        4 | 6 => (
+            Level::Note,
+            "promote or demote one node: an even number of voters tolerates no more failures than one voter fewer"
+                .to_owned(),
+        ),
         _ => (Level::Ok, String::new()),
     };
     let count = Finding::new(level, "voters", "voters", voters.to_string()).should_be("3, 5 or 7").remedy(remedy);
     let silent = roster.voters.iter().filter(|seat| seat.is_here == Some(false)).map(|Seat { label, .. }| {
         let finding = Finding::new(Level::Fault, "voters", format!("voter {label}"), "does not answer the master");
         finding.should_be("linked").remedy(format!(
-            "start it again, or check the network; if it is lost for good: `tenure node remove {label}`"
+            "start it again, or check the network; if it is permanently lost: `tenure node remove {label}`"
         ))
     });
     std::iter::once(count).chain(silent).collect()
@@ -138,7 +142,7 @@ fn judge_seats(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
         Finding::new(Level::Warning, "voters", format!("voters in zone {zone}"), format!("{count} of {}", voters.len()))
             .should_be("a minority")
-            .remedy("run nodes that may vote in three zones: votes then move, except those of promoted nodes")
+            .remedy("run nodes that may vote in three zones; voters are then rebalanced, except promoted nodes")
     });
     let unwanted = voters.iter().filter(|seat| seat.never_votes).map(|Seat { label, .. }| {
         Finding::new(Level::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
@@ -160,16 +164,16 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
         has_sessions && is_alive(member) && member.session.is_none() && !is_voter(member) && !is_foreign(member)
     });
     let problems = [
-        (silent, "no answer", "start them again, or take them away with `tenure node remove NAME`"),
+        (silent, "no answer", "start them again, or remove them with `tenure node remove NAME`"),
         (
             unlinked,
             "gossip (UDP), but no link (TCP)",
-            "let firewalls pass TCP at the port of --listen, between all nodes",
+            "allow TCP on the --listen port in the firewalls between all nodes",
         ),
         (
             labels(members, is_foreign),
             "in another cluster of this name",
-            "start them with --join and an empty data folder",
+            "start them with --join and an empty data directory",
         ),
     ];
     let found = problems.into_iter().filter(|(names, ..)| !names.is_empty()).map(|(names, value, remedy)| {
@@ -200,9 +204,13 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
     let version_text = version.map_or(String::new(), |version| format!("; cluster version {version}"));
     let is_own = releases.keys().eq([&env!("CARGO_PKG_VERSION")]);
     let (level, remedy) = if releases.len() > 1 {
-        (Level::Note, "upgrade the others, one after the other")
+        (Level::Note, "upgrade the other nodes, one at a time")
     } else if is_own && version.is_some_and(|version| version < Version::NEWEST.0) {
-        (Level::Note, "the version rises when every voter and learner runs: start them, or `tenure node remove NAME`")
+        (
+            Level::Note,
+            "the cluster version rises only when every voter and learner is running: start them, or run \
+             `tenure node remove NAME`",
+        )
     } else {
         (Level::Ok, "")
     };

@@ -54,9 +54,9 @@ impl Disk {
         let mut findings = vec![match &self.writes {
             Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations, profile),
             Some(Err(error)) => refused(&folder, error),
-            None => Finding::new(Level::Note, "writes", "small writes to the data folder", "not measured")
+            None => Finding::new(Level::Note, "writes", "small writes to the data directory", "not measured")
                 .should_be("known")
-                .remedy("create the data folder for the user of the node, and run this command again"),
+                .remedy("create the data directory for the user of the node, and run this command again"),
         }];
         match &self.space {
             Ok(space) => findings.extend(judge_space(&folder, *space, quota)),
@@ -75,7 +75,7 @@ impl Disk {
 fn refused(folder: &str, error: &io::Error) -> Finding {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "make the node's user the owner of the folder, and run this command as that user"
+            "make the node's user the owner of the directory, and run this command as that user"
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
         _ => "check that the disk is mounted, and that it works",
@@ -186,9 +186,9 @@ fn judge_file_system(folder: &str, name: &str) -> Finding {
     let is_remote = NETWORK.contains(&name) || name.starts_with("fuse.");
     let (level, remedy) = match name {
         "tmpfs" | "ramfs" => {
-            (Level::Warning, "use a folder on a disk: this one is empty after a restart of the machine")
+            (Level::Warning, "use a directory on a disk: this file system is erased when the machine restarts")
         }
-        "overlay" => (Level::Warning, "mount a volume there: this folder is removed with its container"),
+        "overlay" => (Level::Warning, "mount a volume there: this directory is removed with its container"),
         _ if is_remote => {
             (Level::Warning, "use a local disk: each write waits for the network, and locks may not work")
         }

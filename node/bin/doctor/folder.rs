@@ -59,8 +59,8 @@ impl Folder {
         let mut findings = match &self.owner {
             Ok(None) => Vec::new(),
             Ok(Some(owner)) if !owner.is_folder => {
-                let file = Finding::new(Level::Fault, "folder", &path, "not a folder").should_be("a folder");
-                return vec![file.remedy("choose another folder with --data")];
+                let file = Finding::new(Level::Fault, "folder", &path, "not a directory").should_be("a directory");
+                return vec![file.remedy("choose another directory with --data")];
             }
             Ok(Some(owner)) => judge_owner(&path, *owner, geteuid().as_raw()),
             Err(error) => {
@@ -114,13 +114,13 @@ fn judge_contents(path: &str, contents: &Result<Contents, StoreError>, is_runnin
     let (level, value, remedy) = match contents {
         Ok(Contents::Nothing) => (Level::Ok, "none yet".to_owned(), ""),
         Ok(Contents::Format(format)) => (Level::Ok, format!("format {format}"), ""),
-        Ok(Contents::Unknown) => (Level::Ok, "not closed by its last node; the next start checks it".to_owned(), ""),
+        Ok(Contents::Unknown) => (Level::Ok, "not closed cleanly; the node checks it at the next start".to_owned(), ""),
         Err(error @ StoreError::InUse { .. }) => {
             let level = if is_running { Level::Ok } else { Level::Note };
             (level, error.to_string(), "stop that process before you start another node, or choose another --data")
         }
         Err(error @ (StoreError::Format { .. } | StoreError::Engine { .. })) => {
-            (Level::Fault, error.to_string(), "use the release that wrote the data, or a later one")
+            (Level::Fault, error.to_string(), "use the release that wrote the data, or a later release")
         }
         Err(error @ StoreError::Corrupt { .. }) => {
             (Level::Fault, error.to_string(), "`tenure node recover --dry-run` shows what can be read")

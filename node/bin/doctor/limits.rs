@@ -50,7 +50,7 @@ fn judge_neighbours(setting: &str, limit: u64, nodes: u64) -> Option<Finding> {
     // Clients, routers and replaced machines have entries, too.
     let needed = nodes + nodes / 4;
     (limit < needed).then(|| {
-        Finding::new(Level::Warning, "neighbours", "entries in the table of neighbours", limit.to_string())
+        Finding::new(Level::Warning, "neighbours", "entries in the neighbour (ARP) table", limit.to_string())
             .should_be(format!("at least {needed}, if the {nodes} nodes share a subnet"))
             .remedy(format!(
                 "run `sysctl -w {setting}={}` on each node, and add it to /etc/sysctl.d",

@@ -46,13 +46,13 @@ use crate::sources::{Source, Sources};
 pub(crate) struct Args {
     #[command(flatten)]
     node: StartArgs,
-    /// Also print what is in order
+    /// Also print the checks that passed
     #[arg(short, long)]
     verbose: bool,
 }
 
 const NOTES: &str =
-    "With --node and no other flag, this machine is not checked. The exit code is 1 if there is a fault.";
+    "If --node is the only flag, only the cluster is checked. The exit code is 1 if a check finds a fault.";
 
 impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
@@ -191,7 +191,7 @@ impl Machine {
             let folder = self.folder.map(|folder| folder.judge(has_node));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));
             findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
-            findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data folder", hangs)));
+            findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data directory", hangs)));
         }
         let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
         findings.extend(settings.unwrap_or_else(|| late("settings", "settings", names)));

@@ -92,7 +92,7 @@ impl Answer {
     pub(super) fn judge_disk(&self, profile: &Profile) -> Option<Finding> {
         let writes = self.writes.as_ref()?;
         let (median, slowest) = (writes.quantile(0.5), writes.quantile(0.999));
-        let value = format!("half take {:.1} ms or more, one in 1000 {:.1} ms or more", ms(median), ms(slowest));
+        let value = format!("median {:.1} ms, 99.9th percentile {:.1} ms", ms(median), ms(slowest));
         Some(slow_writes(&format!("writes of {} to its disk", self.status.label), value, median, slowest, profile))
     }
 }
@@ -140,7 +140,9 @@ fn judge_failed(failed: &[(&str, &Diagnostic)], nodes: usize) -> Vec<Finding> {
 /// Returns the finding about the nodes beyond [`ASKED_MAX`].
 fn judge_skipped(count: usize) -> Option<Finding> {
     let finding = Finding::new(Level::Note, "http", "nodes that were not asked", count.to_string());
-    let remedy = format!("{ASKED_MAX} nodes are asked, those with the log first; name further ones with --node");
+    let remedy = format!(
+        "only {ASKED_MAX} nodes are checked, starting with the nodes that store the log; add others with --node"
+    );
     (count > 0).then(|| finding.remedy(remedy))
 }
 
@@ -148,7 +150,7 @@ fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
     let why = error.causes.first().unwrap_or(&error.message);
     Finding::new(Level::Warning, "http", format!("HTTP of {label}"), why)
         .should_be("an answer")
-        .remedy("look at the log of that node, and at the firewalls on the way to it")
+        .remedy("check that node's log, and the firewalls between here and there")
 }
 
 /// Returns the finding about living nodes that serve no HTTP for this machine.

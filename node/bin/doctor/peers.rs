@@ -42,7 +42,7 @@ pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Ve
     let mut findings = join_all(judged).await;
     if join.len() > JOIN_MAX {
         let long = Finding::new(Level::Fault, "join", "addresses in --join", join.len().to_string());
-        findings.push(long.should_be(format!("at most {JOIN_MAX}")).remedy("list only the first nodes"));
+        findings.push(long.should_be(format!("at most {JOIN_MAX}")).remedy("list only the initial nodes"));
     }
     findings
 }
@@ -91,7 +91,7 @@ fn judge(address: &str, peer: &Peer) -> Finding {
             (Level::Note, error.clone(), "start the node there".to_owned())
         }
         Peer::Silent(_, error) => {
-            let remedy = format!("check that the machine runs, and that firewalls pass port {port} (TCP and UDP)");
+            let remedy = format!("check that the machine is up, and that firewalls allow port {port} (TCP and UDP)");
             (Level::Warning, error.clone(), remedy)
         }
         Peer::Nameless(error) => {

@@ -146,9 +146,9 @@ fn judge(check: &'static str, what: &str, flag: &str, port: &Port) -> Finding {
                     "use an address of this machine: `ip address` lists them".to_owned()
                 }
                 io::ErrorKind::AddrNotAvailable => "use an address of this machine: `ip address` lists them; if other \
-                     nodes reach it at another one, name that with --advertise"
+                     nodes reach it at a different address, set that address with --advertise"
                     .to_owned(),
-                io::ErrorKind::PermissionDenied => "use a port from 1024 on".to_owned(),
+                io::ErrorKind::PermissionDenied => "use a port of 1024 or higher".to_owned(),
                 _ => format!("correct the address after {flag} (HOST:PORT), or add the name to DNS or /etc/hosts"),
             };
             (Level::Fault, error.clone(), remedy)

@@ -1,18 +1,17 @@
-//! The examples at the end of each command's help. Their texts are in `examples.txt`.
+//! The examples near the top of each command's help. They are written in `examples.txt`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use clap::Command;
 
-/// Appends the examples to the help of a command and of its subcommands. `path` is its full name, such as `task ls`.
+/// Adds the examples to the help of a command and of its subcommands. `path` is its full name, such as `task ls`.
 pub(super) fn add(command: Command, path: &str) -> Command {
     let examples: String = lines(&command, path).iter().flat_map(|line| ["\n  ", line]).collect();
     if examples.is_empty() {
         return command;
     }
-    let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
-    command.after_help(format!("{notes}Examples:{examples}")).mut_subcommands(|inner| {
+    command.before_help(format!("Examples:{examples}")).mut_subcommands(|inner| {
         let path = format!("{path} {}", inner.get_name());
         add(inner, &path)
     })

@@ -1,14 +1,34 @@
 //! Tips for subcommands and flags that do not exist: the words of other tools, and our own in the wrong place.
 
+use std::path::Path;
+
+use api::client::DEFAULT_NODE;
 use clap::Command;
 
 /// Returns the tips for an unknown subcommand. `before` has the arguments between `tenure` and it.
 pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<String> {
     let (command, path) = innermost(tenure, before);
+    if let Some(tip) = tip_for_other_program(&path, word) {
+        return vec![tip];
+    }
     let tips = known(GUESSES, &format!("{path}{word}"));
     let owners = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
     let places: Vec<String> = owners.map(|inner| format!("'tenure {path}{} {word}'", inner.get_name())).collect();
     if tips.is_empty() && !places.is_empty() { vec![format!("use {}", places.join(" or "))] } else { tips }
+}
+
+/// Returns a tip if the guess needs a program other than `tenure`: Python or a browser.
+fn tip_for_other_program(path: &str, word: &str) -> Option<String> {
+    match (path, word) {
+        ("worker ", file) if Path::new(file).extension().is_some_and(|extension| extension == "py") => {
+            Some(format!("to run the tasks in a Python file, use 'python3 -m tenure worker {file}'"))
+        }
+        ("", "ui" | "web" | "dashboard") => Some(format!(
+            "every node serves the web UI, by default at http://{DEFAULT_NODE}/ui; 'tenure node ls' shows the HTTP \
+             address of each node"
+        )),
+        _ => None,
+    }
 }
 
 /// Returns the tips for an unexpected argument. `words` has all arguments after `tenure`.
@@ -37,16 +57,16 @@ fn known(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
 /// Guessed arguments, in the form of [`GUESSES`]. A flag has no dashes here, and `VALUE` is any other argument.
 pub(super) const ARGUMENTS: &[(&str, &str, &str)] = &[
     ("run d, run detach", "submit a command without waiting", "tenure submit exec -- COMMAND"),
-    ("run e", "set a variable", "tenure run --env NAME=VALUE -- COMMAND"),
+    ("run e", "set an environment variable", "tenure run --env NAME=VALUE -- COMMAND"),
     ("run i, run pty", "run a command, which gets piped input but no terminal", "tenure run -- COMMAND"),
     ("run t", "limit the time", "tenure run --timeout 10m -- COMMAND"),
-    ("run c, run gres", "ask for processors or GPUs", "tenure run --cpus 4 --gpus 1 -- COMMAND"),
+    ("run c, run gres", "request CPUs or GPUs", "tenure run --cpus 4 --gpus 1 -- COMMAND"),
     ("run w, run nodelist", "choose the node", "tenure run --needs name=NODE -- COMMAND"),
-    ("run w, run workdir, run chdir", "choose the folder", "tenure run --folder /data -- COMMAND"),
+    ("run w", "choose the directory", "tenure run --folder /data -- COMMAND"),
     ("run N, run ntasks, run array, submit array", "run a command for each line", "tenure map -- COMMAND {}"),
     ("ps failed, ps filter, task ls failed", "list the tasks in a state", "tenure ps --state failed"),
-    ("schedule add VALUE", "give dates and a command", "tenure schedule add NAME --cron @daily -- COMMAND"),
-    ("schedule set VALUE", "change the dates", "tenure schedule set NAME --cron @daily"),
+    ("schedule add VALUE", "give a schedule and a command", "tenure schedule add NAME --cron @daily -- COMMAND"),
+    ("schedule set VALUE", "change the scheduled times", "tenure schedule set NAME --cron @daily"),
     ("schedule set VALUE", "change the command", "tenure schedule set NAME -- COMMAND"),
 ];
 
@@ -58,38 +78,40 @@ pub(super) const GUESSES: &[(&str, &str, &str)] = &[
     ("ls, list, get, tasks, squeue, qstat, task ps", "list waiting and running tasks", "tenure ps"),
     ("sacct, failed, task failed", "list failures", "tenure task history --state failed"),
     ("inspect, describe, task status, task info, task inspect, task describe", "show a task", "tenure task get TASK"),
-    ("find, search, task find, task search", "find a task by its once key", "tenure task get KEY"),
-    ("find, search, task find, task search", "find it by its command", "tenure ps --all --command TEXT"),
+    ("find, search, task find, task search", "look up an idempotency key", "tenure task get KEY"),
+    ("find, search, task find, task search", "search by command", "tenure ps --all --command TEXT"),
     ("get", "show a task", "tenure task get TASK"),
     ("get", "read a key", "tenure kv get KEY"),
-    ("why, task why, task explain", "learn why a task waits", "tenure explain TASK"),
+    ("why, task why, task explain", "see why a task is waiting", "tenure explain TASK"),
     ("tail, output, task tail, task attach, task output", "follow a log", "tenure logs --follow --tail 10 TASK"),
     ("result, task result, task output", "print the result of a task", "tenure task wait TASK"),
     ("kill, stop, abort, scancel, qdel", "stop a task", "tenure cancel TASK"),
     ("task kill, task stop, task abort, task rm, task remove, task delete", "stop a task", "tenure task cancel TASK"),
-    ("task rm, task remove, task delete", "remove an ended task for good", "tenure task erase TASK"),
+    ("task rm, task remove, task delete", "delete a finished task permanently", "tenure task erase TASK"),
     ("rerun, task rerun, task restart", "run a failed task again", "tenure task replay TASK"),
     ("jobs, ls, list, get", "list the jobs", "tenure job ls"),
     ("job add, job create, job run, job start, job submit", "start a job", "tenure map --job NAME -- COMMAND {}"),
     ("job status, job info, job inspect, job describe", "show a job", "tenure job get NAME"),
     ("job follow, job watch, job output, job results", "print the outputs of a job", "tenure job attach NAME"),
     ("kill, stop, job kill, job stop, job abort", "stop a job", "tenure job cancel NAME"),
-    ("job stop, job suspend, job hold, task pause", "let the tasks of a job wait", "tenure job pause NAME"),
-    ("task pause", "let the tasks of a kind wait", "tenure kind pause KIND"),
-    ("job unpause, job release", "end the pause of a job", "tenure job resume NAME"),
+    ("job stop, job suspend, job hold, task pause", "pause a job", "tenure job pause NAME"),
+    ("task pause", "pause a task type", "tenure kind pause KIND"),
+    ("job unpause, job release", "resume a paused job", "tenure job resume NAME"),
     ("job edit, job update, job priority, renice", "change a job", "tenure job set NAME --priority 5"),
     ("cron, schedule create, schedule new", "add a schedule", "tenure schedule add NAME --cron @daily -- COMMAND"),
     ("cron, crontab, schedules", "list the schedules", "tenure schedule ls"),
-    ("crontab", "take over a crontab", "tenure schedule import FILE"),
+    ("crontab", "import a crontab", "tenure schedule import FILE"),
     ("schedule edit, schedule update, schedule change", "change a schedule", "tenure schedule set NAME --cron @daily"),
     ("schedule status, schedule history, schedule runs", "show the last runs", "tenure schedule get NAME"),
     ("schedule stop, schedule disable, schedule cancel, schedule suspend", "pause it", "tenure schedule pause NAME"),
-    ("schedule start, schedule enable, schedule unpause", "end its pause", "tenure schedule resume NAME"),
+    ("schedule start, schedule enable, schedule unpause", "resume it", "tenure schedule resume NAME"),
     ("schedule start, schedule trigger", "run it now", "tenure schedule run NAME"),
     ("start, up, init", "start a cluster on this machine", "tenure dev"),
-    ("serve, server, agent, node start, node run", "learn how to run a node", "tenure help node"),
+    ("serve, server, agent, node start, node run", "see how to run a node", "tenure help node"),
     ("info, health, cluster", "show the state of the cluster", "tenure status"),
+    ("leader", "show the master, which is the Raft leader", "tenure master show"),
+    ("leader", "elect a leader among your own processes", "tenure elect NAME -- COMMAND"),
     ("nodes, sinfo, ls, list, get, node status", "list the nodes", "tenure node ls"),
-    ("cordon, node cordon, node stop", "empty a node before you stop its process", "tenure node drain NODE"),
-    ("uncordon, node uncordon, node resume", "give a node tasks again", "tenure node undrain NODE"),
+    ("cordon, node cordon, node stop", "drain a node before you stop its process", "tenure node drain NODE"),
+    ("uncordon, node uncordon, node resume", "let a node receive tasks again", "tenure node undrain NODE"),
 ];

@@ -5,6 +5,7 @@
 
 mod examples;
 mod guesses;
+pub(crate) mod headings;
 mod overview;
 mod synonyms;
 #[cfg(test)]
@@ -15,24 +16,24 @@ pub(crate) mod usage;
 use std::ffi::OsString;
 
 use api::diagnostic::{Code, Diagnostic};
-use clap::Command;
+use clap::{Arg, Command};
 use cli::shell::exit::{EXIT_CODES, Exit};
 use cli::shell::output::Output;
 
 /// Flags of `help`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// A command, `options` or `exit-codes`
+    /// Name of a command, or `options` or `exit-codes`
     topic: Vec<String>,
-    /// Leave nothing out: describe each subcommand, and the global options
+    /// Show the full help, with a description of every command and of the global options
     #[arg(short, long)]
     all: bool,
 }
 
-/// Adds examples and synonyms to a command directly below `tenure`.
+/// Adds examples, headings and synonyms to a command directly below `tenure`.
 pub(crate) fn complete(command: Command) -> Command {
     let name = command.get_name().to_owned();
-    synonyms::add(examples::add(command, &name))
+    synonyms::add(headings::add(examples::add(command, &name), &name))
 }
 
 /// The extent of the help.
@@ -62,15 +63,27 @@ impl Form {
             let options = global_options(&tenure);
             (format!("{commands}\n\n{options}\n{OWN_OPTIONS}"), options)
         };
-        // The examples come last, where they stay on the screen.
-        let template = [TEMPLATE_HEAD, &options, "{after-help}"].concat();
+        let template = [TEMPLATE_HEAD, &options].concat();
         let hidden = tenure.mut_args(|flag| if flag.is_global_set() { flag.hide(true) } else { flag });
         with_template(hidden, &template).override_help(overview)
     }
 }
 
 fn with_template(command: Command, template: &str) -> Command {
-    command.help_template(template.to_owned()).mut_subcommands(|inner| with_template(inner, template))
+    let command = with_long_layout(command).help_template(template.to_owned());
+    command.mut_subcommands(|inner| with_template(inner, template))
+}
+
+/// Makes `--help` print each `[env: …]` and `[possible values: …]` on its own line, where a script can find it. In the
+/// compact layout, a line break can fall inside the brackets.
+fn with_long_layout(command: Command) -> Command {
+    let has_choices = |flag: &Arg| flag.get_action().takes_values() && !flag.get_possible_values().is_empty();
+    let has_notes = command.get_arguments().any(|flag| flag.get_env().is_some() || has_choices(flag));
+    // clap uses the long layout as soon as any part of the help has a long form.
+    match command.get_before_help().filter(|_| has_notes).cloned() {
+        Some(examples) => command.before_long_help(examples),
+        None => command,
+    }
 }
 
 /// Returns the section on the global options, with a line or two for each.
@@ -112,8 +125,8 @@ fn text(args: &Args, tenure: Command) -> Result<String, Diagnostic> {
 /// Maximum width of the help, in columns.
 pub(crate) const WIDTH: usize = 110;
 
-/// The help of a command, up to the global options.
-const TEMPLATE_HEAD: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{all-args}\n\n";
+/// The help of a command, up to the global options: description, examples, usage, flags and notes.
+const TEMPLATE_HEAD: &str = "{about-with-newline}\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}\n\n";
 
 const REFERENCE: &str = "Global options, such as -o json, --node and --timeout: `tenure help options`";
 

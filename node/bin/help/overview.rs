@@ -38,7 +38,7 @@ fn section(title: &str, commands: &[(&str, &str)], styles: &Styles) -> String {
     std::iter::once(format!("\n{heading}{title}:{heading:#}")).chain(lines).collect()
 }
 
-const ABOUT: &str = "Tenure runs tasks on a cluster of identical nodes, and provides locks and keys.";
+const ABOUT: &str = "Tenure is a fault-tolerant coordination service and task queue.";
 
 /// The commands that most users need.
 pub(super) const EVERYDAY: [Group; 4] = [
@@ -46,7 +46,7 @@ pub(super) const EVERYDAY: [Group; 4] = [
         "Start",
         &[
             ("dev", "Start a cluster on this machine"),
-            ("demo", "Watch a real job survive the death of the master"),
+            ("demo", "Watch a job survive a crash of the master"),
             ("node", "Run a node; list, drain and remove nodes"),
         ],
     ),
@@ -54,25 +54,25 @@ pub(super) const EVERYDAY: [Group; 4] = [
         "Run tasks",
         &[
             ("run", "Run one command on the cluster, and wait for it"),
-            ("map", "Run a command for every input line, spread over the cluster"),
+            ("map", "Run a command for every input line, across the cluster"),
             ("job", "Follow, pause, retry and cancel the jobs of `map --job`"),
             ("submit", "Submit one task"),
-            ("cancel", "Stop tasks"),
+            ("cancel", "Cancel tasks"),
             ("task", "Show, signal and replay tasks; search their history"),
-            ("schedule", "Run a command at certain times, like cron"),
+            ("schedule", "Run a command on a schedule, like cron"),
             ("worker", "Run tasks with a program in any language"),
         ],
     ),
     (
-        "See what happens",
+        "Monitor",
         &[
             ("status", "Show the state of the cluster and its problems"),
             ("ps", "List the waiting and running tasks"),
-            ("logs", "Print the output of a task, also while it runs"),
-            ("explain", "Say why a task waits, or why it ran again"),
+            ("logs", "Print the output of a running or finished task"),
+            ("explain", "Explain why a task is waiting, or why it ran again"),
         ],
     ),
-    ("Coordinate", &[("kv", "Read, write and watch keys"), ("lock", "Run a command while holding a lock")]),
+    ("Coordinate", &[("kv", "Read, write and watch keys"), ("lock", "Run a command while holding a distributed lock")]),
 ];
 
 /// All other commands, by subject.
@@ -81,33 +81,33 @@ pub(super) const OTHERS: [Group; 6] = [
         "Task",
         &[
             ("top", "Watch nodes and running tasks"),
-            ("step", "Run a part of a task's script, unless it is finished"),
-            ("kind", "List, pause and drain kinds of task"),
-            ("limit", "Limit how many tasks run at once, or start in a time"),
+            ("step", "Run a durable step of a task's script"),
+            ("kind", "List, pause and drain task types"),
+            ("limit", "Set concurrency limits and rate limits for tasks"),
         ],
     ),
     (
         "Data",
         &[
             ("counter", "Add to counters; read, list and remove them"),
-            ("queue", "Add items to a queue; run a command for the first one"),
+            ("queue", "Add items to a queue; run a command for the first item"),
             ("actor", "Call, list and inspect durable actors"),
-            ("import", "Copy the data of a ZooKeeper into keys"),
-            ("export", "Copy keys into a ZooKeeper"),
+            ("import", "Import data from ZooKeeper"),
+            ("export", "Export keys to ZooKeeper"),
         ],
     ),
     (
         "Coordination",
         &[
-            ("elect", "Run a command on one of several machines at a time"),
+            ("elect", "Run a command while leading an election"),
             ("sem", "Run a command while holding permits of a semaphore"),
             ("once", "Run a command, unless it has already succeeded"),
             ("barrier", "Wait until a number of clients have arrived"),
             ("group", "Join a group while a command runs; list its members"),
             ("shards", "Divide shards among clients, with a command for each"),
             ("right", "Show the holders of locks, elections and semaphores"),
-            ("session", "List, open and end the sessions of clients"),
-            ("fence", "Protect files from late writes by previous lock holders"),
+            ("session", "List, open and end client sessions"),
+            ("fence", "Protect files from late writes with fencing tokens"),
         ],
     ),
     (
@@ -116,10 +116,10 @@ pub(super) const OTHERS: [Group; 6] = [
             ("doctor", "Check this machine and a running cluster"),
             ("events", "Show elections, lost nodes, failed tasks and more"),
             ("members", "List the nodes; the same as `tenure node ls`"),
-            ("master", "Show the master, or transfer its role"),
+            ("master", "Show the master, or transfer leadership"),
             ("config", "Show the settings of a node, or an example file"),
             ("backup", "Save, verify and restore the data of a cluster"),
-            ("quota", "Show or limit the memory that the data takes"),
+            ("quota", "Show or limit the memory that the data uses"),
             ("bench", "Run benchmarks"),
         ],
     ),
@@ -127,9 +127,9 @@ pub(super) const OTHERS: [Group; 6] = [
         "Access",
         &[
             ("context", "Save the addresses and credentials of a cluster"),
-            ("token", "Create, list and revoke the tokens of clients"),
-            ("secret", "Create the secret that protects the traffic between nodes"),
-            ("join-token", "Let a worker join without the secret"),
+            ("token", "Create, list and revoke access tokens"),
+            ("secret", "Create the secret that encrypts traffic between nodes"),
+            ("join-token", "Let a worker join without the cluster secret"),
         ],
     ),
     (
@@ -137,7 +137,7 @@ pub(super) const OTHERS: [Group; 6] = [
         &[
             ("completions", "Print a completion script for a shell"),
             ("man", "Print or write the manual pages"),
-            ("version", "Print the release of this program"),
+            ("version", "Print the version of this program"),
             ("help", "Explain a command, the global options or the exit codes"),
         ],
     ),
@@ -145,5 +145,5 @@ pub(super) const OTHERS: [Group; 6] = [
 
 const FURTHER: &str = "
 tenure help COMMAND   explains a command, with examples
-tenure help --all     describes every command in a line
+tenure help --all     describes every command in one line
 tenure help options   explains -o json, --node and the other global options";

@@ -67,7 +67,7 @@ fn every_command_has_examples_that_are_valid() {
     let (tenure, mut parser) = (Cli::command(), forgiving(Cli::command()));
     let commands = below(&tenure);
     for (path, command) in &commands {
-        let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let notes = command.get_before_help().map(ToString::to_string).unwrap_or_default();
         let (_, examples) = notes.split_once("Examples:\n").unwrap_or_else(|| panic!("examples.txt lacks [{path}]"));
         assert!(examples.lines().all(|line| line.len() <= 80), "a terminal would wrap these:\n{examples}");
         let lines = examples.lines().filter(|line| !line.starts_with("  #"));
@@ -77,6 +77,41 @@ fn every_command_has_examples_that_are_valid() {
     for entry in examples::ENTRIES.keys() {
         assert!(commands.iter().any(|(path, _)| path == entry), "there is no command `{entry}`");
     }
+}
+
+#[test]
+fn the_examples_come_between_the_description_and_the_usage() {
+    let tenure = Cli::command();
+    let mut parser = Form::WithOptions.apply(Cli::command());
+    for (path, _) in below(&tenure) {
+        for flag in ["-h", "--help"] {
+            let text =
+                parser.try_get_matches_from_mut(words(&format!("tenure {path} {flag}"))).unwrap_err().to_string();
+            let (description, rest) = text.split_once("\n\nExamples:\n").unwrap_or_else(|| panic!("{text}"));
+            assert!(!description.is_empty() && !description.contains("Usage:"), "{text}");
+            assert!(rest.split_once("\n\n").is_some_and(|(_, next)| next.starts_with("Usage:")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn the_settings_of_a_node_are_grouped() {
+    for topic in ["node", "doctor", "config show"] {
+        let text = help(topic, false);
+        assert!(headings::SUBJECTS.iter().all(|(heading, _)| text.contains(&format!("\n{heading}:\n"))), "{text}");
+    }
+}
+
+#[test]
+fn the_long_help_keeps_the_possible_values_on_one_line() {
+    let mut parser = Form::WithOptions.apply(Cli::command());
+    let text = parser.try_get_matches_from_mut(words("tenure dev --help")).unwrap_err().to_string();
+    assert!(text.lines().any(|line| line.trim() == "[possible values: dev, lan, wan]"), "{text}");
+}
+
+#[test]
+fn no_two_flags_or_commands_share_a_name() {
+    Cli::command().debug_assert();
 }
 
 #[test]
@@ -100,6 +135,16 @@ fn guessed_words_work() {
         ("token remove a", "token revoke"),
         ("secret create", "secret new"),
         ("lock ls -- true", "lock"),
+        ("primitive ls", "right ls"),
+        ("secret ca key", "secret authority"),
+        ("node --data-dir data --concurrency 2", "node"),
+        ("node ls --state down", "node ls"),
+        ("node recover --data-dir data", "node recover"),
+        ("backup restore file --data-dir data", "backup restore"),
+        ("dev --data-dir data --concurrency 2", "dev"),
+        ("counter add visits --idempotency-key a", "counter add"),
+        ("actor call account alice 1 --idempotency-key a --keep 1h", "actor call"),
+        ("fence check file --fencing-token 7", "fence check"),
     ] {
         assert_eq!(parsed(&mut tenure, &format!("tenure {guess}")), meant);
     }
@@ -161,10 +206,22 @@ fn other_tips_name_the_place_of_a_word_or_mend_a_typo() {
         ("task cnacel", Some("a similar subcommand exists: 'cancel'")),
         ("task ls --status failed", Some("a similar argument exists: '--state'")),
         ("task ls --tail 3", None),
+        ("map echo {}", Some("put '--' before the command, as in '-- echo ...'")),
+        ("lock x echo", Some("put '--' before the command, as in '-- echo ...'")),
+        ("lock x y -- echo", None),
+        ("kv get a b", None),
+        ("worker jobs.py", Some("to run the tasks in a Python file, use 'python3 -m tenure worker jobs.py'")),
+        ("leader", Some("to show the master, which is the Raft leader, use 'tenure master show'")),
         ("mission", None),
         ("run --rm true", None),
     ] {
         let text = refusal(&mut tenure, guess);
         assert_eq!(text.lines().find_map(|line| line.strip_prefix("  tip: ")), tip, "{text}");
     }
+}
+
+#[test]
+fn a_guess_at_the_web_ui_gets_its_address() {
+    let text = refusal(&mut Cli::command(), "ui");
+    assert!(text.contains("http://127.0.0.1:7480/ui"), "{text}");
 }

@@ -35,7 +35,9 @@ pub(crate) fn print(error: &clap::Error) {
 
 /// Adds a tip to a usage error if the words after `tenure` show a common mistake.
 pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Iterator<Item = OsString>) -> clap::Error {
-    let words: Vec<String> = words.map_while(|word| word.into_string().ok()).take_while(|word| word != "--").collect();
+    let mut words: Vec<String> = words.map_while(|word| word.into_string().ok()).collect();
+    let separator = words.iter().position(|word| word == "--");
+    words.truncate(separator.unwrap_or(words.len()));
     let verb = words.iter().fold(tenure, |verb, word| verb.find_subcommand(word).unwrap_or(verb));
     let tips = match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
         (ErrorKind::InvalidSubcommand, Some(ContextValue::String(guess))) => {
@@ -47,7 +49,12 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
                 error.remove(ContextKind::Suggested);
             }
             let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
-            tip_for_value(verb, &words).into_iter().chain(guesses::argument_tips(tenure, &words, &argument)).collect()
+            let mut tips = Vec::from_iter(tip_for_value(verb, &words));
+            tips.extend(guesses::argument_tips(tenure, &words, &argument));
+            if tips.is_empty() && separator.is_none() {
+                tips.extend(tip_for_separator(verb, &argument));
+            }
+            tips
         }
         (ErrorKind::MissingRequiredArgument, _) => Vec::from_iter(tip_for_list(verb, &words)),
         _ => Vec::new(),
@@ -90,6 +97,12 @@ fn tip_for_value(verb: &Command, words: &[String]) -> Option<String> {
     Some(format!("to give '{flag}' a value, write '{flag}={value}'"))
 }
 
+/// Returns a tip if the unexpected argument is probably a command that lacks the `--` in front of it.
+fn tip_for_separator(verb: &Command, argument: &str) -> Option<String> {
+    let is_command = !argument.starts_with('-') && verb.get_positionals().any(Arg::is_last_set);
+    is_command.then(|| format!("put '--' before the command, as in '-- {argument} ...'"))
+}
+
 /// Returns a tip for `tenure lock ls` and the like. That is no subcommand, because `ls` is a valid name of a lock.
 fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
     let kind = match verb.get_name() {
@@ -101,7 +114,7 @@ fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
         _ => return None,
     };
     let wants_list = words.iter().any(|word| word == "ls" || word == "list");
-    wants_list.then(|| format!("to list those that are in use, run 'tenure right ls {kind}'"))
+    wants_list.then(|| format!("to list the names in use, run 'tenure right ls {kind}'"))
 }
 
 /// Adds a hint to the answer of a node that is too old for a command.

@@ -72,7 +72,7 @@ impl StartArgs {
             if let Some((other, _)) = written.into_iter().chain(others).find(is_same) {
                 let (one, other) = (sources.name(one), sources.name(other));
                 return Err(wrong(format!("{one} and {other} both name {}", path.display()))
-                    .hint("give each of them a path of its own"));
+                    .hint("give each of them its own path"));
             }
         }
         Ok(())
@@ -91,7 +91,7 @@ impl StartArgs {
         let idle = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.port.zookeeper.is_none());
         let warning = |key: &String| {
             wrong(format!("{} has no effect without --zookeeper", sources.name(key)))
-                .hint("name the address for ZooKeeper's clients with --zookeeper")
+                .hint("set the address for ZooKeeper clients with --zookeeper")
         };
         idle.map(warning).collect()
     }

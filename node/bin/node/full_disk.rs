@@ -21,12 +21,12 @@ pub(crate) async fn leaves_reads(node: &Node) -> bool {
 /// that fails.
 pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     node.serve_only_reads();
-    tracing::error!("{why}; this node serves only reads, until there is room on its disk");
+    tracing::error!("{why}; this node serves only reads, until there is free space on its disk");
     tokio::time::sleep(LOOK).await;
     while try_to_write(folder).is_err() {
         tokio::time::sleep(LOOK).await;
     }
-    tracing::info!("there is room on the disk, so this node starts again");
+    tracing::info!("there is free space on the disk, so this node starts again");
     let error = match std::env::current_exe() {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,

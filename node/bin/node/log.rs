@@ -16,7 +16,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// Text.
+    /// Plain text.
     Pretty,
     /// One JSON object per line.
     Json,

@@ -46,11 +46,11 @@ pub(crate) struct Args {
 enum Verb {
     #[command(flatten)]
     Roster(NodeVerb),
-    /// Give a node no new tasks, and wait until those that it runs have ended; the same as `tenure worker drain`
+    /// Stop assigning tasks to a node, and wait for its running tasks to finish; the same as `tenure worker drain`
     Drain(Whom),
-    /// Give a drained node tasks again
+    /// Let a drained node receive tasks again
     Undrain(Whom),
-    /// Make a new cluster from this node's data folder when a majority of the voters is lost for good
+    /// Create a new cluster from this node's data directory after a majority of the voters is permanently lost
     Recover(crate::data::recover::Args),
 }
 
@@ -60,107 +60,114 @@ enum Verb {
 /// must have `hide_env_values`. Then no output contains the value.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StartArgs {
-    /// Configuration file in TOML; its keys are the flags below, without dashes. Flags and environment variables take
-    /// precedence
+    /// Configuration file in TOML format. Its keys are the names of the flags, without the leading dashes. Flags and
+    /// environment variables override the file
     #[arg(long, env = "TENURE_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The cluster's name, the same on every node
+    /// Name of the cluster; must be the same on every node
     #[arg(long, env = "TENURE_CLUSTER", default_value = "tenure")]
     cluster: String,
-    /// Folder for the data of this node
-    #[arg(long, env = "TENURE_DATA", default_value = "tenure-data", value_name = "FOLDER")]
+    /// Directory in which this node stores its data
+    #[arg(long, visible_alias = "data-dir", env = "TENURE_DATA", default_value = "tenure-data", value_name = "DIR")]
     pub(crate) data: PathBuf,
-    /// Store nothing on disk: after a restart, this is a new node; excludes --data
+    /// Store nothing on disk, so that the node has a new identity after each restart; cannot be combined with --data
     #[arg(long, env = "TENURE_EPHEMERAL")]
     ephemeral: bool,
-    /// Address at which this node listens for other nodes, over TCP and UDP
+    /// Address on which this node listens for other nodes, over both TCP and UDP
     #[arg(long, env = "TENURE_LISTEN", default_value = "127.0.0.1:7400", value_name = "ADDR")]
     pub(crate) listen: String,
-    /// Address at which other nodes reach this one, for a node in a container or behind NAT [default: that of --listen]
+    /// Address that other nodes use to reach this node, for example if it runs in a container or behind NAT [default:
+    /// the value of --listen]
     #[arg(long, env = "TENURE_ADVERTISE", value_name = "ADDR")]
     pub(crate) advertise: Option<String>,
-    /// Address at which this node serves HTTP; beyond this machine, it speaks HTTPS, and clients need a token
+    /// Address on which this node serves the HTTP API and the web UI. If other machines can reach the address, the node
+    /// uses HTTPS and clients need a token
     #[arg(long, env = "TENURE_HTTP", default_value = api::client::DEFAULT_NODE, value_name = "ADDR")]
     pub(crate) http: String,
-    /// HTTP address that other nodes show for this one [default: that of --http]
+    /// HTTP address that other nodes report for this node [default: the value of --http]
     #[arg(long, env = "TENURE_ADVERTISE_HTTP", value_name = "ADDR")]
     advertise_http: Option<String>,
-    /// Addresses of the first nodes, the same list on every node; without it, a cluster of one node
+    /// Addresses of the cluster's initial nodes; use the same list on every node. Without this flag, the node forms a
+    /// single-node cluster
     #[arg(long, env = "TENURE_JOIN", value_delimiter = ',', value_name = "ADDR,ADDR,…")]
     pub(crate) join: Vec<String>,
-    /// Number of nodes in --join that vote; used only when the cluster is created [default: all, up to 7]
+    /// Number of nodes in --join that become voters; used only when the cluster is created [default: all, up to 7]
     #[arg(long, env = "TENURE_VOTERS", value_parser = clap::value_parser!(u8).range(1..=7))]
     voters: Option<u8>,
-    /// Never make this node a voter, for spot machines; a voter gives its seat away as soon as another node can take it
+    /// Never make this node a voter, for example on a spot instance. If it is already a voter, it stops voting as soon
+    /// as another node can replace it
     #[arg(long, env = "TENURE_NEVER_VOTE")]
     never_vote: bool,
-    /// Key of the label that holds the zone of this node; the voters are spread over the zones
+    /// Name of the label that holds this node's zone; the cluster spreads its voters across zones
     #[arg(long, env = "TENURE_ZONE_LABEL", default_value = "zone", value_name = "KEY")]
     zone_label: String,
-    /// Label of this node, which tasks can require; `name=NAME` sets the node's display name
+    /// Label for this node, which tasks can require; `name=NAME` sets the node's display name
     #[arg(long, env = "TENURE_LABEL", value_delimiter = ',', value_parser = parse::label, value_name = "KEY=VALUE")]
     label: Vec<(String, String)>,
-    /// Number of tasks that may run here at once [default: one per processor]
-    #[arg(long, env = "TENURE_SLOTS", value_parser = clap::value_parser!(u32).range(0..=4096))]
+    /// Maximum number of tasks that this node runs concurrently [default: one per CPU]
+    #[arg(long, visible_alias = "concurrency", env = "TENURE_SLOTS")]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=4096))]
     slots: Option<u32>,
-    /// Number of processors for tasks that ask for some [default: those of the machine or container]
+    /// Number of CPUs offered to tasks that request CPUs [default: all CPUs of the machine or container]
     #[arg(long, env = "TENURE_CPUS", value_name = "COUNT")]
     cpus: Option<u64>,
-    /// Memory for tasks that ask for some [default: that of the machine or container, less a part for the node]
+    /// Memory offered to tasks that request memory [default: the memory of the machine or container, minus a reserve
+    /// for the node]
     #[arg(long, env = "TENURE_MEMORY", value_parser = parse::memory, value_name = "SIZE")]
     memory: Option<u64>,
-    /// Number of GPUs for tasks that ask for some; 0 offers none [default: all]
+    /// Number of GPUs offered to tasks that request GPUs; 0 offers none [default: all]
     #[arg(long, env = "TENURE_GPUS", value_name = "COUNT")]
     gpus: Option<u64>,
-    /// Ids of these GPUs [default: those in CUDA_VISIBLE_DEVICES, or else the numbers from 0 on]
+    /// Ids of the offered GPUs [default: the ids in CUDA_VISIBLE_DEVICES, or else 0, 1, 2 and so on]
     #[arg(long, env = "TENURE_GPU_IDS", value_delimiter = ',', value_name = "ID,ID,…")]
     gpu_ids: Vec<String>,
-    /// Amount of a resource with a name of your own, such as `licence=2`
+    /// Amount of a custom resource that this node offers, such as `licence=2`
     #[arg(long, env = "TENURE_RESOURCE", value_delimiter = ',', value_parser = parse::resource, value_name = "NAME=N")]
     resource: Vec<(String, u64)>,
-    /// Profile for all timers, the same on every node
+    /// Timing profile, which sets the heartbeat interval and the timeouts; must be the same on every node
     #[arg(long, env = "TENURE_PROFILE", value_enum, default_value = "lan")]
     pub(crate) profile: ProfileName,
-    /// Run commands as tasks of kind `exec`: any client that needs no token, or whose token has the role `operator`, can
-    /// then run any command here
+    /// Let this node run commands (tasks of type `exec`). Any client that needs no token, or whose token has the role
+    /// `operator`, can then run any command on this machine
     #[arg(long, env = "TENURE_ALLOW_EXEC")]
     allow_exec: bool,
-    /// Host the durable actors `demo.counter` and `demo.account`, for trials and benchmarks
+    /// Host the example actors `demo.counter` and `demo.account`, for experiments and benchmarks
     #[arg(long, env = "TENURE_DEMO_ACTORS")]
     demo_actors: bool,
-    /// File with the secret of the cluster, which encrypts all traffic between nodes: see `tenure secret new`; SIGHUP
-    /// reads it again
+    /// File with the cluster secret, which encrypts all traffic between nodes. Create it with `tenure secret new`.
+    /// SIGHUP reloads the file
     #[arg(long, env = "TENURE_SECRET_FILE", value_name = "FILE")]
     pub(crate) secret: Option<PathBuf>,
-    /// Certificate of this node from an authority of your own, in place of the one that follows from --secret; gossip
-    /// is still encrypted with --secret
+    /// Certificate for this node from your own CA, in place of the certificate derived from --secret. Gossip is still
+    /// encrypted with --secret
     #[arg(long, env = "TENURE_TLS_CERT", value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// Private key of --tls-cert
+    /// Private key for --tls-cert
     #[arg(long, env = "TENURE_TLS_KEY", value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// Authority for --tls-cert; each of its certificates is accepted, so it must serve this cluster only
+    /// Certificate of the CA that issued --tls-cert. The node accepts every certificate from this CA, so use the CA for
+    /// this cluster only
     #[arg(long, env = "TENURE_TLS_CA", value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// Further host names for the certificate that this node issues itself, such as that of a service in front of it
+    /// Additional host names for the certificate that this node issues to itself, such as the name of a load balancer
     #[arg(long, env = "TENURE_TLS_NAME", value_delimiter = ',', value_name = "NAME,NAME,…")]
     tls_name: Vec<String>,
-    /// File with the line that `tenure join-token new` has printed on another node, or `-` for standard input; this node
-    /// joins as a worker without the secret, and needs the line only once
+    /// File with a join token from `tenure join-token new`, or `-` for stdin. The node joins as a worker without the
+    /// cluster secret, and needs the token only for its first start
     #[arg(long, env = "TENURE_JOIN_TOKEN_FILE", value_name = "FILE")]
     join_token: Option<PathBuf>,
-    /// File to which the audit log is written, in addition to the log: who joined, left or was refused, and who changed
-    /// voters, tokens or secrets; SIGHUP opens it again
+    /// File to which audit records are written, in addition to the normal log. They record who joined, left or was
+    /// refused, and who changed voters, tokens or secrets. SIGHUP reopens the file
     #[arg(long, env = "TENURE_AUDIT_LOG", value_name = "FILE")]
     audit_log: Option<PathBuf>,
-    /// Allow addresses outside this machine although traffic is not encrypted; with --secret, this concerns only HTTP,
-    /// which then needs no token
+    /// Allow unencrypted traffic on addresses that other machines can reach. With --secret, this affects only HTTP,
+    /// which then requires no token
     #[arg(long, env = "TENURE_INSECURE")]
     insecure: bool,
-    /// Time that a voter may be unreachable before another node takes its place
+    /// Time for which a voter may be unreachable before another node replaces it
     #[arg(long, env = "TENURE_REPLACE_AFTER", value_parser = parse::duration, default_value = "5m", value_name = "TIME")]
     replace_after: Duration,
-    /// Number of log entries after which the node writes a snapshot and deletes old entries
+    /// Number of log entries after which the node writes a snapshot and deletes older entries
     #[arg(
         long,
         env = "TENURE_SNAPSHOT_EVERY",
@@ -169,41 +176,42 @@ pub(crate) struct StartArgs {
         value_name = "ENTRIES"
     )]
     snapshot_every: u64,
-    /// Size of the output that this node keeps of one run of a task, for `tenure task logs`; the oldest is removed first
+    /// Maximum output that this node keeps per task attempt for `tenure task logs`; the oldest output is removed first
     #[arg(long, env = "TENURE_TASK_LOG", value_parser = parse::size, default_value = "64MiB", value_name = "SIZE")]
     task_log: u64,
-    /// Size of the output that this node keeps of all tasks together
+    /// Maximum output that this node keeps for all tasks together
     #[arg(long, env = "TENURE_ALL_TASK_LOGS", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     all_task_logs: u64,
-    /// Time for which this node keeps ended tasks in its history; 0 turns the history off
+    /// Retention period of finished tasks in this node's history; 0 turns the history off
     #[arg(long, env = "TENURE_HISTORY", value_parser = parse::duration, default_value = "30d", value_name = "TIME")]
     history: Duration,
-    /// Size of the history of ended tasks; less than 128KiB counts as that, and 0 turns the history off
+    /// Maximum size of the history of finished tasks. Values below 128KiB are rounded up, and 0 turns the history off
     #[arg(long, env = "TENURE_HISTORY_SIZE", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     history_size: u64,
-    /// Shared folder, or `s3://BUCKET/PREFIX`, in which the outputs of commands outlive their nodes at any size; the same
-    /// on every voter
-    #[arg(long, env = "TENURE_STORE", value_name = "PLACE")]
+    /// Shared directory or `s3://BUCKET/PREFIX` in which command outputs of any size are stored, so that they survive
+    /// the loss of nodes; must be the same on every voter
+    #[arg(long, env = "TENURE_STORE", value_name = "LOCATION")]
     store: Option<PathBuf>,
-    /// File with the settings of that bucket, as lines of `name = value`: `access_key_id`, `secret_access_key`, `region`,
-    /// `endpoint`
+    /// File with the settings for the S3 bucket in --store, as `name = value` lines: `access_key_id`,
+    /// `secret_access_key`, `region`, `endpoint`
     #[arg(long, env = "TENURE_STORE_CONFIG", value_name = "FILE")]
     store_config: Option<PathBuf>,
-    /// Time to wait for running tasks, and for the last copies of outputs, when the node is told to stop
+    /// Time for which a node that is shutting down waits for its running tasks to finish, and for outputs that only it
+    /// holds to be copied
     #[arg(long, env = "TENURE_DRAIN", value_parser = parse::duration, default_value = "30s", value_name = "TIME")]
     drain: Duration,
     /// Format of log lines
     #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, default_value = "pretty")]
     log_format: crate::node::log::Format,
-    /// Make HTTP clients on this machine use a token, too, except at the Unix socket; needs --secret, because other
-    /// users could otherwise connect like another node
+    /// Require a token from local HTTP clients too, except on the Unix socket. Needs --secret, because other users of
+    /// the machine could otherwise connect as if they were a node
     #[arg(long, env = "TENURE_REQUIRE_TOKEN")]
     require_token: bool,
-    /// Serve HTTPS instead of HTTP on this machine, too
+    /// Serve HTTPS even if the address is only reachable from this machine
     #[arg(long, env = "TENURE_HTTPS")]
     https: bool,
-    /// Path of the Unix socket at which root and the user of this node need no token [default: with HTTPS or tokens,
-    /// `http.sock` in the data folder]
+    /// Path of a Unix socket on which root and the node's user need no token [default: `http.sock` in the data
+    /// directory, if HTTPS or tokens are in use]
     #[arg(long, env = "TENURE_HTTP_SOCKET", value_name = "PATH")]
     http_socket: Option<PathBuf>,
     #[command(flatten)]
@@ -212,11 +220,11 @@ pub(crate) struct StartArgs {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum ProfileName {
-    /// For trials on one machine
+    /// For experiments on one machine
     Dev,
-    /// One data centre
+    /// For one data centre
     Lan,
-    /// Several data centres
+    /// For several data centres
     Wan,
 }
 
@@ -247,8 +255,10 @@ impl StartArgs {
     fn missing_store(&self) -> Option<Diagnostic> {
         let place = self.store.as_ref().filter(|place| !place.to_string_lossy().contains("://"))?;
         let folder = api::paths::meant(place).ok().filter(|folder| !folder.is_dir())?;
-        let why = format!("there is no folder {} for the store", folder.display());
-        Some(Diagnostic::new(Code::Config, why).hint("check --store and the mount; a node never creates this folder"))
+        let why = format!("there is no directory {} for the store", folder.display());
+        Some(
+            Diagnostic::new(Code::Config, why).hint("check --store and the mount; a node never creates this directory"),
+        )
     }
 }
 
@@ -306,8 +316,8 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
         exit = signals.next() => Ok(exit),
         () = node.removed() => {
             tracing::warn!(
-                "an operator removed this node from the cluster, so it stops; `tenure node demote` admits a node \
-                 again, and another join token a worker"
+                "an operator removed this node from the cluster, so it stops; `tenure node demote` readmits a node, \
+                 and a new join token readmits a worker"
             );
             Ok(Exit::OK)
         }
@@ -327,7 +337,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     notifier.stopping(drain);
     tracing::info!(
         drain_s = drain.as_secs_f64(),
-        "stopping: accepts no new tasks and waits for running ones; send the signal again to stop at once"
+        "stopping: accepts no new tasks and waits for running ones; send the signal again to stop immediately"
     );
     tokio::select! {
         () = node.shutdown(drain) => tracing::info!("stopped"),
@@ -344,7 +354,7 @@ fn obituary(why: &str, is_lost: bool) -> Diagnostic {
             .hint("--cluster, --join and --voters must be the same on every node");
     }
     Diagnostic::new(Code::Fatal, format!("the node stopped because of an error: {why}"))
-        .hint("acknowledged writes are safe as long as a majority of the voters has its data")
+        .hint("acknowledged writes are safe as long as a majority of the voters still has its data")
 }
 
 /// Waits until the node is ready, and logs that.
@@ -399,7 +409,7 @@ async fn describe(node: &Node) -> Option<String> {
             let name = name_of(&node.members().snapshot(), master);
             format!("the master is {name}, in epoch {}", status.epoch.0)
         }
-        None => "waits for a master; `tenure status` gives the reason".to_owned(),
+        None => "waiting for a master; `tenure status` gives the reason".to_owned(),
     })
 }
 

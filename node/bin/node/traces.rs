@@ -60,7 +60,7 @@ impl Export {
     pub(crate) fn start(_name: Option<String>) -> Result<Self, Diagnostic> {
         if is_wanted(variable) {
             tracing::warn!(
-                "a collector is named, but this build exports no traces; \
+                "a collector is configured, but this build exports no traces; \
                  build it with `cargo install --locked --path node --features otel`"
             );
         }

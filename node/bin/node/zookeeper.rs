@@ -10,48 +10,48 @@ use tenure::ZooKeeperPort;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Args {
-    /// Answer the clients of ZooKeeper at this address, for example 127.0.0.1:2181
+    /// Serve ZooKeeper clients on this address, for example 127.0.0.1:2181
     #[arg(long, env = "TENURE_ZOOKEEPER", value_name = "ADDR")]
     pub(crate) zookeeper: Option<String>,
-    /// Accept ZooKeeper's clients only from these networks; needed unless --zookeeper is a loopback address, or each
-    /// client has to show a certificate or to log in
+    /// Accept ZooKeeper clients only from these networks. Required unless --zookeeper is a loopback address, or every
+    /// client must present a certificate or log in
     #[arg(long, env = "TENURE_ZOOKEEPER_ALLOW", value_delimiter = ',', value_name = "NETWORK,NETWORK,…")]
     zookeeper_allow: Vec<String>,
-    /// Shortest session timeout that a client of ZooKeeper gets
+    /// Minimum session timeout granted to a ZooKeeper client
     #[arg(long, env = "TENURE_ZOOKEEPER_MIN_SESSION", value_parser = parse::duration, default_value = "4s", value_name = "TIME")]
     zookeeper_min_session: Duration,
-    /// Longest session timeout that a client of ZooKeeper gets
+    /// Maximum session timeout granted to a ZooKeeper client
     #[arg(long, env = "TENURE_ZOOKEEPER_MAX_SESSION", value_parser = parse::duration, default_value = "40s", value_name = "TIME")]
     zookeeper_max_session: Duration,
-    /// Largest request and znode, up to 8MiB: jute.maxbuffer of ZooKeeper's servers
+    /// Maximum size of a request and of a znode, up to 8MiB; corresponds to jute.maxbuffer on a ZooKeeper server
     #[arg(long, env = "TENURE_ZOOKEEPER_MAX_REQUEST", value_parser = parse::size, default_value = "1048575", value_name = "SIZE")]
     zookeeper_max_request: u64,
-    /// Largest reply to a read of ZooKeeper's clients; a larger one becomes an error
+    /// Maximum size of the response to a ZooKeeper read; a read with a larger response fails
     #[arg(long, env = "TENURE_ZOOKEEPER_MAX_REPLY", value_parser = parse::size, default_value = "256MiB", value_name = "SIZE")]
     zookeeper_max_reply: u64,
-    /// TLS for ZooKeeper's clients, with the certificate of this node [default: required with --zookeeper-tls-cert or
-    /// --zookeeper-tls-ca, and else none]
+    /// Use TLS for ZooKeeper clients, by default with this node's certificate [default: required if
+    /// --zookeeper-tls-cert or --zookeeper-tls-ca is set, otherwise off]
     #[arg(long, env = "TENURE_ZOOKEEPER_TLS", value_enum, value_name = "NEED")]
     zookeeper_tls: Option<Need>,
-    /// Certificate for ZooKeeper's clients, in place of that of this node
+    /// Certificate to present to ZooKeeper clients, in place of this node's certificate
     #[arg(long, env = "TENURE_ZOOKEEPER_TLS_CERT", requires = "zookeeper_tls_key", value_name = "FILE")]
     zookeeper_tls_cert: Option<PathBuf>,
-    /// Private key of --zookeeper-tls-cert
+    /// Private key for --zookeeper-tls-cert
     #[arg(long, env = "TENURE_ZOOKEEPER_TLS_KEY", requires = "zookeeper_tls_cert", value_name = "FILE")]
     zookeeper_tls_key: Option<PathBuf>,
-    /// Authority of the certificates that ZooKeeper's clients show
+    /// CA certificate with which the certificates of ZooKeeper clients are verified
     #[arg(long, env = "TENURE_ZOOKEEPER_TLS_CA", value_name = "FILE")]
     zookeeper_tls_ca: Option<PathBuf>,
-    /// Certificates of ZooKeeper's clients [default: required with --zookeeper-tls-ca]
+    /// Ask ZooKeeper clients for a certificate [default: required if --zookeeper-tls-ca is set]
     #[arg(long, env = "TENURE_ZOOKEEPER_CLIENT_CERT", value_enum, requires = "zookeeper_tls_ca", value_name = "NEED")]
     zookeeper_client_cert: Option<Need>,
-    /// JAAS file whose section `Server` has the users that can log in by SASL, as for ZooKeeper
+    /// JAAS file in ZooKeeper's format; its `Server` section lists the users who can log in with SASL
     #[arg(long, env = "TENURE_ZOOKEEPER_JAAS", value_name = "FILE")]
     zookeeper_jaas: Option<PathBuf>,
-    /// Serve only those clients of ZooKeeper that log in by SASL
+    /// Serve only ZooKeeper clients that log in with SASL
     #[arg(long, env = "TENURE_ZOOKEEPER_REQUIRE_SASL")]
     zookeeper_require_sasl: bool,
-    /// User that passes every access list: sasl:NAME, x509:SUBJECT or digest:USER:HASH
+    /// Superuser that bypasses all ACLs: sasl:NAME, x509:SUBJECT or digest:USER:HASH
     #[arg(long, env = "TENURE_ZOOKEEPER_SUPER", hide_env_values = true, value_name = "IDENTITY")]
     zookeeper_super: Option<String>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Args {
 enum Need {
     /// Clients without it are refused
     Required,
-    /// Clients without it are served, too
+    /// Clients without it are accepted too
     Optional,
 }
 

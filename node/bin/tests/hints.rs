@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory as _};
+use cli::shell::words::has_name;
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use crate::Cli;
@@ -134,5 +135,5 @@ fn named_flags(text: &str) -> Vec<(Option<String>, String)> {
 /// Returns true if the command with which these words begin has a flag.
 fn has_flag(tenure: &Command, words: &str, flag: &str) -> bool {
     let command = words.split(' ').fold(tenure, |command, word| command.find_subcommand(word).unwrap_or(command));
-    command.get_arguments().any(|known| known.get_long() == Some(flag))
+    command.get_arguments().any(|known| has_name(known, flag))
 }

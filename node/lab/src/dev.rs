@@ -28,32 +28,34 @@ use crate::processes::{Processes, Settings};
 /// Flags of `dev`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of nodes, at most 50; an odd number of them vote, at most seven
+    /// Number of nodes, at most 50. An odd number of them, at most seven, become voters
     #[arg(short, default_value_t = 3, value_parser = nodes)]
     n: u8,
-    /// Number of tasks that one node runs at once
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    /// Maximum number of tasks that each node runs concurrently
+    #[arg(long, visible_alias = "concurrency", default_value_t = 4)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1024))]
     slots: u32,
-    /// Profile for all timers
+    /// Timing profile, which sets the heartbeat interval and the timeouts
     #[arg(long, default_value = "lan", value_parser = ["dev", "lan", "wan"])]
     profile: String,
-    /// Keep the nodes' data in this folder [default: a temporary one, removed at the end]
-    #[arg(long, value_name = "FOLDER")]
+    /// Keep the nodes' data in this directory [default: a temporary directory that is removed on exit]
+    #[arg(long, visible_alias = "data-dir", value_name = "DIR")]
     data: Option<PathBuf>,
     /// Name of the cluster
     #[arg(long, default_value = "dev")]
     cluster: String,
-    /// Do not restart a node that has ended
+    /// Do not restart a node that exits or is killed
     #[arg(long)]
     no_restart: bool,
-    /// Host the durable actors `demo.counter` and `demo.account`, for trials and benchmarks
+    /// Host the example actors `demo.counter` and `demo.account`, for experiments and benchmarks
     #[arg(long)]
     demo_actors: bool,
-    /// Serve HTTP at fixed ports instead of free ones: the first node at this loopback address, the others at the next
-    /// ports [default: 127.0.0.1:7480]
+    /// Serve HTTP on fixed ports instead of arbitrary free ports. The first node uses this loopback address, and the
+    /// others use the following ports [default: 127.0.0.1:7480]
     #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:7480", value_name = "ADDR")]
     http: Option<SocketAddr>,
-    /// Answer the clients of ZooKeeper: the first node at this address, the others at the next ports [default: 127.0.0.1:2181]
+    /// Serve ZooKeeper clients. The first node uses this address, and the others use the following ports [default:
+    /// 127.0.0.1:2181]
     #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
     zookeeper: Option<SocketAddr>,
 }
@@ -106,7 +108,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     };
     Context::remove_own();
     interrupts.skip_repeats().await;
-    output.note("stopping; Ctrl-C again to stop at once");
+    output.note("stopping; Ctrl-C again to stop immediately");
     tokio::select! {
         _ = processes.terminate(STOP_TIMEOUT) => {}
         _ = interrupts.next() => {}
@@ -143,7 +145,7 @@ fn check_http(first: SocketAddr, nodes: u8) -> Result<(), Diagnostic> {
     for address in (first.port()..=last).map(|port| SocketAddr::new(first.ip(), port)) {
         TcpListener::bind(address).map_err(|error| {
             Diagnostic::new(Code::PortInUse, format!("cannot serve HTTP at {address}: {error}"))
-                .hint("choose other ports with `tenure dev --http ADDR`; without that flag, the nodes take free ones")
+                .hint("choose other ports with `tenure dev --http ADDR`; without that flag, the nodes pick free ports")
         })?;
     }
     Ok(())
@@ -180,7 +182,7 @@ async fn introduce(processes: &mut Processes, took: Duration, output: &Output) {
     }
     output.note(format!("open http://{}/ui in a browser", processes.http(0)));
     if !zookeepers.is_empty() {
-        output.note(format!("clients of ZooKeeper connect to {}", zookeepers.join(",")));
+        output.note(format!("ZooKeeper clients can connect to {}", zookeepers.join(",")));
     }
     let (head, rows) = table(processes, output).await;
     output.table(&head, &rows);

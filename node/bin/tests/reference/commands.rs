@@ -32,6 +32,7 @@ fn entry(command: &Command) -> [String; 2] {
 fn add_command(page: &mut Markdown, command: &Command, settings: &[Arg]) {
     page.heading(name(command).split(' ').count().min(3), name(command));
     add_help(page, &text(command.get_long_about().or(command.get_about())));
+    add_help(page, &text(command.get_before_help()));
     if command.get_all_aliases().next().is_some() {
         let (parent, _) = name(command).rsplit_once(' ').expect("it begins with `tenure`");
         let aliases = command.get_all_aliases().map(|alias| format!("`{parent} {alias}`"));
@@ -52,14 +53,18 @@ fn add_options(page: &mut Markdown, command: &Command, settings: &[Arg]) {
     own.sort_by_key(|arg| !arg.is_positional());
     if settings.iter().all(|setting| own.contains(&setting)) {
         own.retain(|arg| !settings.contains(arg));
-        page.paragraph("It takes all [settings of a node](settings.md) as flags.");
+        page.paragraph("This command accepts every [node setting](settings.md) as a flag.");
     }
     page.table(OPTIONS, own.into_iter().map(option));
 }
 
 fn option(arg: &Arg) -> [String; 3] {
     let Flag { spelling, default, variable, meaning } = Flag::new(arg);
-    [spelling, if variable.is_empty() { meaning } else { format!("{meaning} Variable: {variable}.") }, default]
+    [
+        spelling,
+        if variable.is_empty() { meaning } else { format!("{meaning} Environment variable: {variable}.") },
+        default,
+    ]
 }
 
 /// Adds a help text. Its indented lines are examples.

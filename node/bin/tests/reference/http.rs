@@ -47,7 +47,7 @@ fn endpoints() -> Vec<Endpoint> {
             let (title, summary) = (format!("`{} {path}`", method.to_uppercase()), text(&operation["summary"]));
             let (title, summary) = match (is_common, collection) {
                 (false, _) => (title, summary.to_owned()),
-                (true, "locks") => (title.replace("locks", "{rights}"), summary.replace("the lock", "the right")),
+                (true, "locks") => (title.replace("locks", "{rights}"), summary.replace("the lock", "the primitive")),
                 (true, _) => continue,
             };
             endpoints.push(Endpoint { title, summary, operation });
@@ -64,7 +64,7 @@ impl Endpoint {
         let is_public = operation["security"].as_array().is_some_and(Vec::is_empty);
         let takes_stale = items(&operation["parameters"]).any(|one| text(&one["$ref"]).ends_with("/stale"));
         let token = if is_public { "Needs no token." } else { "" };
-        let stale = if takes_stale { "Takes [`stale`](#common-parameters)." } else { "" };
+        let stale = if takes_stale { "Accepts [`stale`](#common-parameters)." } else { "" };
         page.heading(3, title);
         page.paragraph(&format!("{} {} {token} {stale}", sentence(summary), description(operation)));
         page.table(PARAMETERS, items(&operation["parameters"]).filter(|one| is_own(one)).map(parameter));
@@ -72,7 +72,7 @@ impl Endpoint {
             page.paragraph(&message(if body["required"] == true { "Body" } else { "Optional body" }, body));
         }
         for (status, answer) in entries(&operation["responses"]).filter(|(_, answer)| is_own(answer)) {
-            page.paragraph(&message(&format!("Answer {status}"), answer));
+            page.paragraph(&message(&format!("Response {status}"), answer));
         }
     }
 }
@@ -89,7 +89,7 @@ fn message(title: &str, message: &Value) -> String {
     let forms = entries(&message["content"]).map(|(media, content)| match media {
         "application/json" => type_name(&content["schema"], http_types::PAGE),
         "application/octet-stream" => "raw bytes".to_owned(),
-        "text/event-stream" => "a stream of events".to_owned(),
+        "text/event-stream" => "a stream of server-sent events".to_owned(),
         media => code(media),
     });
     let forms = joined(forms, ", or ");
@@ -103,16 +103,16 @@ const PARAMETERS: [&str; 4] = ["parameter", "in", "type", "meaning"];
 const SUBJECTS: [(&str, &str); 14] = [
     ("Tasks", "tasks"),
     ("Jobs", "jobs"),
-    ("Kinds and limits", "kinds limits"),
+    ("Task types and limits", "kinds limits"),
     ("Schedules", "schedules"),
     ("Workers", "workers"),
     ("Keys", "keys tree"),
     ("Counters", "counters"),
     ("Sessions", "sessions"),
-    ("Locks and other rights", "rights locks elections semaphores groups barriers once queues"),
+    ("Locks and other primitives", "rights locks elections semaphores groups barriers once queues"),
     ("Shards", "shards"),
     ("Actors", "actors"),
     ("Cluster", "cluster"),
     ("Administration", "administration"),
-    ("Health and the page", "node"),
+    ("Health and the web UI", "node"),
 ];

@@ -8,6 +8,7 @@ use protocol::profile::Profile;
 use super::flags::Flag;
 use super::markdown::{Markdown, code, table};
 use super::{check, names_in_code, read};
+use crate::help::headings;
 use crate::node::StartArgs;
 
 #[test]
@@ -28,10 +29,13 @@ pub(super) fn flags() -> Vec<Arg> {
 
 fn settings() -> String {
     let (mut page, mut flags) = (Markdown::default(), flags());
-    for (title, beginnings) in SUBJECTS {
-        let is_meant = |arg: &mut Arg| beginnings.split(' ').any(|beginning| key(arg).starts_with(beginning));
+    for (title, _) in headings::SUBJECTS {
+        let is_meant = |arg: &mut Arg| headings::of(arg) == Some(title);
         page.heading(3, title);
-        page.table(["key, flag, variable", "meaning", "default"], flags.extract_if(.., is_meant).map(|arg| row(&arg)));
+        page.table(
+            ["key, flag, environment variable", "meaning", "default"],
+            flags.extract_if(.., is_meant).map(|arg| row(&arg)),
+        );
     }
     let left: Vec<&str> = flags.iter().map(key).collect();
     assert!(left.is_empty(), "add these settings to a subject: {left:?}");
@@ -62,11 +66,11 @@ fn timers(profile: Profile) -> [(&'static str, Duration, &'static str); 6] {
     let Profile { heartbeat, promise, election_timeout, session, renewal } = profile;
     [
         ("heartbeat", heartbeat, "The interval at which the master contacts each voter."),
-        ("promise", promise, "After a message from the master, a voter elects no other node for this long."),
+        ("promise", promise, "After hearing from the master, a voter refuses to vote for another node for this long."),
         (
             "election timeout",
             election_timeout,
-            "A voter starts an election after one to two times this long without a message from the master.",
+            "A voter starts an election if it hears nothing from the master for one to two times this duration.",
         ),
         ("node session", session, "A node that has not renewed its session for this long loses its running tasks."),
         ("renewal", renewal, "The interval at which a node renews its session."),
@@ -79,15 +83,3 @@ fn timers(profile: Profile) -> [(&'static str, Duration, &'static str); 6] {
 }
 
 const PAGE: &str = "settings.md";
-
-/// The sections, each with the beginnings of its keys. A setting belongs to the first section that fits.
-const SUBJECTS: [(&str, &str); 8] = [
-    ("Node and data", "config data ephemeral label snapshot-"),
-    ("Security", "secret tls- join-token insecure require-token https"),
-    ("Cluster", "cluster join voters never-vote zone-label profile replace-after"),
-    ("Addresses", "listen advertise http"),
-    ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history history-size store demo-actors"),
-    ("Resources", "cpus memory gpu resource"),
-    ("Logs", "log- audit-log"),
-    ("ZooKeeper clients", "zookeeper"),
-];

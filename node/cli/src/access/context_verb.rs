@@ -12,17 +12,18 @@ use crate::shell::frame::Frame;
 /// The verbs under `context`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Save a context, or replace the one with this name
+    /// Save a context, or replace an existing context of the same name
     ///
-    /// --node names its nodes, --token-file its token, and --ca the authority of its certificates. --secret replaces the
-    /// last two. The first context is chosen at once. It reads the files of --ca and --secret again for each command.
+    /// Give the node addresses with --node, the token with --token-file, and the CA certificate with --ca. You can pass
+    /// --secret in place of the token and the CA certificate. The first context that you save becomes the current
+    /// context. The files given to --ca and --secret are read again for every command.
     Add {
         /// Name of the context
         name: String,
         #[command(flatten)]
         secret: SecretArgs,
     },
-    /// Choose the context for all commands that name no nodes, or choose none
+    /// Select the context for commands that are given no node addresses; without a name, clear the selection
     Use {
         /// Name of the context [default: none]
         name: Option<String>,
@@ -62,7 +63,7 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             let was_chosen = all.current.take_if(|current| *current == name).is_some();
             all.write(&path)?;
             if was_chosen {
-                frame.output.note("no context is chosen; `tenure context use NAME` chooses one");
+                frame.output.note("no context is selected; select one with `tenure context use NAME`");
             }
         }
     }

@@ -15,15 +15,15 @@ use crate::shell::output::Format;
 /// The verbs under `join-token`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Print a line with which one worker can join
+    /// Print a join token, which lets one worker join the cluster
     ///
-    /// Write the line into a file on the machine of the worker, and start it with `tenure node --join-token FILE`. The
-    /// member that answers must have the secret, and serve HTTPS, or HTTP on loopback.
+    /// Save the token in a file on the worker's machine, and start the worker with `tenure node --join-token FILE`. The
+    /// node that handles this request must have the cluster secret, and must serve HTTPS, or HTTP on loopback.
     New {
-        /// Role of the node that joins. A worker runs tasks, and never holds the log or votes
+        /// Role of the joining node. A worker runs tasks, but never stores the log or votes
         #[arg(long, value_enum, default_value = "worker")]
         role: Role,
-        /// Time for which the line can be used, up to 12h
+        /// Time for which the token is valid, up to 12h
         #[arg(long, value_parser = parse::duration, default_value = "10m", value_name = "TIME")]
         ttl: Duration,
     },
@@ -49,7 +49,7 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Format::Name | Format::Table | Format::Wide => {
             output.line(&token.token);
             output.note(format!(
-                "write this line into a file on the new machine, and start it with `tenure node --cluster {} \
+                "save this token in a file on the new machine, and start it with `tenure node --cluster {} \
                  --join-token FILE --listen ADDR`",
                 token.cluster
             ));

@@ -15,22 +15,23 @@ use crate::shell::frame::Frame;
 /// The verbs under `secret`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Print a new secret, or write it into a new file
+    /// Generate a cluster secret, and print it or write it to a new file
     ///
-    /// All nodes of a cluster need the same file: `tenure node --secret FILE`. Only the owner of the file can read it,
-    /// also if the output is redirected to it.
+    /// All nodes of a cluster need the same file: `tenure node --secret FILE`. The file is made readable only by its
+    /// owner, even if you create it by redirecting the output.
     New {
-        /// The file to create [default: print the secret]
+        /// File to create [default: print the secret]
         file: Option<PathBuf>,
     },
-    /// Print the authority that follows from a secret, in PEM format
+    /// Print the CA certificate that is derived from a cluster secret, in PEM format
     ///
-    /// HTTP clients need it to check the certificates of the nodes: `tenure --ca FILE`, `curl --cacert FILE`. It is not
-    /// secret.
+    /// HTTP clients need this certificate to verify the nodes, as in `tenure --ca FILE` or `curl --cacert FILE`. The
+    /// certificate is not secret.
+    #[command(alias = "ca")]
     Authority {
-        /// The file with the secret
+        /// File with the cluster secret
         file: PathBuf,
-        /// The cluster's name [default: tenure]
+        /// Name of the cluster [default: tenure]
         #[arg(long, env = "TENURE_CLUSTER", value_name = "NAME")]
         cluster: Option<String>,
     },

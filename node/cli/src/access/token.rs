@@ -20,18 +20,18 @@ use crate::shell::times;
 /// The verbs under `token`. They need the role `admin`, or the secret of the cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Create a token, and print it once
+    /// Create an access token and print it; the token cannot be shown again
     ///
-    /// The first token of a cluster needs no other one: use --secret, or a node on this machine that serves plain HTTP or a
-    /// Unix socket. If the output is redirected to a file, only the owner of the file can read it.
+    /// To create the first token of a cluster, use --secret, or connect to a local node that serves plain HTTP or a
+    /// Unix socket. If you redirect the output to a file, the file is made readable only by its owner.
     New {
-        /// Name with which the token is listed and revoked
+        /// Name under which the token is listed and revoked
         name: String,
-        /// Permissions of its clients: `observer` reads, `submitter` also submits tasks and changes keys, `operator` also
-        /// runs commands and changes the voters, `admin` also creates tokens and backups
+        /// Role that the token grants: `observer` can read, `submitter` can also submit tasks and change keys,
+        /// `operator` can also run commands and change the voters, and `admin` can also create tokens and backups
         #[arg(long, value_name = "ROLE")]
         role: ClientRole,
-        /// Only for names that begin with this text, such as keys and kinds of task [default: all names]
+        /// Restrict the token to keys, task types and other names that begin with this prefix [default: all names]
         #[arg(long, default_value = "", hide_default_value = true, value_name = "PREFIX")]
         prefix: String,
         /// Time after which the token expires [default: never]
@@ -40,12 +40,12 @@ pub enum Verb {
         #[command(flatten)]
         secret: SecretArgs,
     },
-    /// List the tokens, without the secret texts
+    /// List the tokens, without their secret values
     Ls {
         #[command(flatten)]
         secret: SecretArgs,
     },
-    /// Revoke a token. Nodes that reach a majority refuse it at once, and other nodes within five minutes
+    /// Revoke a token. Nodes that can reach a majority reject it immediately, and other nodes within five minutes
     #[command(alias = "rm")]
     Revoke {
         /// Name of the token

@@ -14,7 +14,7 @@ use crate::shell::times;
 /// The kind and the key of an actor.
 #[derive(Debug, clap::Args)]
 pub struct Address {
-    /// Kind of the actor, which decides which code handles its messages
+    /// Actor type, which determines the code that handles the actor's messages
     #[arg(value_parser = parse::name)]
     kind: String,
     /// Key of the actor, such as the name of an account
@@ -31,7 +31,7 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the actor `{}` of the kind `{}`", self.key.escape_debug(), self.kind.escape_debug())
+        write!(f, "the actor `{}` of type `{}`", self.key.escape_debug(), self.kind.escape_debug())
     }
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn show(address: &Address, frame: &Frame) -> Result<(), Diagnos
     let actor = frame.cluster()?.call(actor::GET, address.path(), &()).await?;
     if actor.state.is_none() && actor.waiting == 0 && actor.timers.is_empty() {
         return Err(Diagnostic::new(Code::NotFound, format!("nothing is stored for {address}"))
-            .hint("`tenure actor ls KIND` lists the actors of a kind"));
+            .hint("`tenure actor ls KIND` lists the actors of a type"));
     }
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.exact_json(actor),

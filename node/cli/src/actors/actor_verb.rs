@@ -12,20 +12,21 @@ use crate::shell::frame::Frame;
 pub enum Verb {
     /// Send a message to an actor, and print its reply; exits with 1 if the actor fails
     ///
-    /// The message takes effect once, even if a node fails meanwhile. If no reply comes within --timeout, the actor may
-    /// still handle it. With --once, it is safe to repeat the command.
+    /// The message takes effect once, even if a node fails during the call. If no reply arrives within --timeout, the
+    /// actor may still handle the message later. To make it safe to repeat the command, pass an idempotency key with
+    /// --once.
     Call(messages::Args),
-    /// Store a message in the mailbox of an actor, and print its id
+    /// Put a message in an actor's mailbox without waiting for a reply, and print the message's id
     ///
-    /// If the message fails again and again, it becomes a dead letter.
+    /// A message that fails repeatedly becomes a dead letter. See `tenure actor dead`.
     Send(messages::Args),
-    /// List the kinds of actor and the singletons, or the actors of one kind
+    /// List the actor types and singletons, or the actors of one type
     Ls(lists::Args),
     /// Show one actor with its state, host and timers
     Show(Address),
-    /// Remove the state, the timers and the waiting messages of an actor
+    /// Remove an actor's state, timers and pending messages
     Rm(Address),
-    /// List, replay and drop dead letters: messages that failed for good and had no caller to tell
+    /// List, replay and drop dead letters: messages that failed permanently while no caller was waiting for a reply
     #[command(subcommand)]
     Dead(dead_letters::Verb),
 }

@@ -18,9 +18,9 @@ use crate::shell::output::{Format, Output, json_in_a_line};
 /// The verbs under `actor dead`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List the dead letters of a kind, oldest first; `-o wide` shows long messages in full
+    /// List the dead letters of an actor type, oldest first; `-o wide` shows long messages in full
     Ls(Listed),
-    /// Append dead letters to their mailboxes again, oldest first
+    /// Put dead letters back at the end of their mailboxes, oldest first
     Replay(Chosen),
     /// Remove dead letters
     #[command(alias = "rm")]
@@ -30,10 +30,10 @@ pub enum Verb {
 /// The dead letters to list.
 #[derive(Debug, clap::Args)]
 pub struct Listed {
-    /// The kind of actor
+    /// Actor type
     #[arg(value_parser = parse::name)]
     kind: String,
-    /// Only dead letters after this one
+    /// List only the dead letters after this id
     #[arg(long, value_parser = message_id, value_name = "ID")]
     after: Option<MessageId>,
     /// Maximum number of dead letters to list [default: all]
@@ -44,13 +44,13 @@ pub struct Listed {
 /// The dead letters to replay or to drop.
 #[derive(Debug, clap::Args)]
 pub struct Chosen {
-    /// The kind of actor
+    /// Actor type
     #[arg(value_parser = parse::name)]
     kind: String,
-    /// The dead letters, such as m42
+    /// Ids of the dead letters, such as m42
     #[arg(value_parser = message_id, required_unless_present = "all", conflicts_with = "all")]
     ids: Vec<MessageId>,
-    /// All dead letters of the kind
+    /// Select all dead letters of the actor type
     #[arg(long)]
     all: bool,
 }
@@ -108,7 +108,7 @@ async fn change(
     let left_out = (ids.len() as u64).saturating_sub(changed.count);
     if changed.count == 0 && left_out > 0 {
         return Err(Diagnostic::new(Code::NotFound, format!("no dead letter was {done}: {reason}"))
-            .hint("`tenure actor dead ls KIND` lists the dead letters of a kind"));
+            .hint("`tenure actor dead ls KIND` lists the dead letters of an actor type"));
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(changed),

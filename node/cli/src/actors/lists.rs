@@ -14,10 +14,10 @@ use crate::shell::output::{Format, or_dash};
 /// `tenure actor ls [KIND]`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// List the actors of this kind that have a state, messages or timers
+    /// List the actors of this type that have state, messages or timers
     #[arg(value_parser = parse::name)]
     kind: Option<String>,
-    /// Only actors after this key
+    /// List only the actors after this key
     #[arg(long, value_name = "KEY", requires = "kind")]
     after: Option<String>,
     /// Maximum number of actors to list [default: all]

@@ -19,17 +19,18 @@ use crate::shell::value::{Short, Source};
 pub struct Args {
     #[command(flatten)]
     actor: Address,
-    /// The message. `-` reads stdin and `@FILE` a file
+    /// Message as JSON; `-` reads it from stdin, and `@FILE` from a file
     #[arg(value_name = "JSON", required_unless_present = "file", conflicts_with = "file")]
     message: Option<OsString>,
     /// Read the message from this file, `-` for stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Once key: a second message to this actor with the same key is not handled, and gets the first answer. Another
-    /// method is refused. A call whose handler fails frees the key
-    #[arg(long, value_parser = parse::name, value_name = "ONCE_KEY")]
+    /// Idempotency key. A second message to this actor with the same key is not handled again, and receives the first
+    /// response. Reusing the key for a different method is an error. If the handler of a call fails, the key can be
+    /// used again
+    #[arg(long, visible_alias = "idempotency-key", value_parser = parse::name, value_name = "IDEMPOTENCY_KEY")]
     once: Option<String>,
-    /// Keep the once key at least this long, up to 30d [default: 1h]
+    /// Minimum retention period of the idempotency key, up to 30d [default: 1h]
     #[arg(long, value_parser = parse::duration, value_name = "TIME", requires = "once")]
     keep: Option<Duration>,
 }

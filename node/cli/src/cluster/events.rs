@@ -23,10 +23,10 @@ use crate::shell::signals::{interrupted, unread};
 /// Flags of `events`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Also print further events as they happen, until Ctrl-C
+    /// Keep printing new events as they happen, until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// Print only the events after this one, such as 120-1 [default: the oldest one that the node still has]
+    /// Print only the events after this id, such as 120-1 [default: start at the oldest event that the node has]
     #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     after: String,
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::parse;
 use api::text::counted;
 use api::types::{Member, Part, Presence, Worker};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use protocol::sorting::OrderBy as _;
 use protocol::state::Resources;
 
@@ -126,13 +127,14 @@ pub(crate) fn is_for_person(output: &Output) -> bool {
 /// The flags that choose rows. Each list adds `--state` with its own words.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Filter {
-    /// List all on a terminal, too, where more than 32 are shortened to counts and those that need attention
+    /// List every row. By default, a terminal shows a list of more than 32 rows as counts, plus the rows that need
+    /// attention
     #[arg(long)]
     all: bool,
-    /// List only those whose name contains this text
+    /// List only the rows whose name contains this string
     #[arg(long, value_name = "TEXT")]
     name: Option<String>,
-    /// List only those with this label; may be repeated
+    /// List only the rows with this label; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse::label)]
     label: Vec<(String, String)>,
 }
@@ -161,6 +163,16 @@ impl Filter {
             && self.name.as_deref().is_none_or(|text| row.name.contains(text))
             && self.label.iter().all(|(name, value)| row.label(name) == Some(value.as_str()))
     }
+}
+
+/// Returns the parser of a node's state. It reads `down`, the name of the event, as `unreachable`.
+pub(crate) fn node_state() -> impl TypedValueParser<Value = String> {
+    let states = NODE_STATES.map(|state| match state {
+        "unreachable" => PossibleValue::new(state).alias("down"),
+        _ => PossibleValue::new(state),
+    });
+    PossibleValuesParser::new(states)
+        .map(|state: String| if state == "down" { "unreachable".to_owned() } else { state })
 }
 
 /// Keeps the voters, and the first rows of each trouble.
@@ -206,7 +218,7 @@ pub const SMALL_MAX: usize = 32;
 const ALIKE_MAX: usize = 5;
 
 /// The states of nodes. A node has one of the first four, and any of the others.
-pub(crate) const NODE_STATES: [&str; 8] =
+const NODE_STATES: [&str; 8] =
     ["alive", "suspect", "unreachable", "left", "failing", "no-session", "other-cluster", "drained"];
 
 /// The states of outside workers.

@@ -13,10 +13,11 @@ use crate::shell::output::Format;
 /// Flags of `quota`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// New quota, such as 4GiB: up to 1TiB, and for the cluster at least 64MiB [default: leave it as it is]
+    /// New quota, such as 4GiB. The maximum is 1TiB, and the minimum for the whole cluster is 64MiB [default: show the
+    /// quota without changing it]
     #[arg(value_parser = parse::size, value_name = "SIZE")]
     size: Option<u64>,
-    /// Show or set the quota of the tasks, jobs and keys whose names begin with this, such as photos/
+    /// Show or set the quota for the tasks, jobs and keys whose names begin with this prefix, such as photos/
     #[arg(long, value_parser = NonEmptyStringValueParser::new(), value_name = "PREFIX")]
     prefix: Option<String>,
     /// Remove the quota of the prefix

@@ -19,11 +19,11 @@ use crate::shell::output::{Format, or_dash};
 /// The verbs under `master`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MasterVerb {
-    /// Print the current master
+    /// Print the current master (the Raft leader)
     Show,
-    /// Transfer the master's role to another voter, and wait until that is done
+    /// Transfer leadership to another voter, and wait until the transfer is complete
     Transfer {
-        /// Name or id of the new master [default: the voter that holds most of the log]
+        /// Name or id of the new master [default: the voter with the most complete log]
         #[arg(id = "heir", value_name = "NODE")]
         to: Option<String>,
     },
@@ -32,27 +32,29 @@ pub enum MasterVerb {
 /// The verbs under `node` that talk to the cluster.
 #[derive(Debug, clap::Subcommand)]
 pub enum NodeVerb {
-    /// List the nodes, as the node that answers sees them
+    /// List the nodes, as seen by the node that handles the request
     Ls(members::Args),
-    /// Make a node a voter, in addition to the present voters
+    /// Make a node a voter, in addition to the current voters
     Promote(Whom),
-    /// Take the vote from a node; it stays in the cluster, and no other node takes its place
+    /// Make a voter a non-voting node; it stays in the cluster, and no other node replaces it as a voter
     Demote(Whom),
-    /// Remove a node from the cluster; it stops, and another node gets its vote if there is one
+    /// Remove a node from the cluster
     ///
-    /// The node first hands its outputs over. If that fails, or if it is down and has the only copy of an output, it is
-    /// not removed.
+    /// The removed node shuts down. If it was a voter, another node replaces it if one is available.
+    ///
+    /// The node first copies its task outputs to other nodes. It is not removed if that fails, or if it is down and
+    /// holds the only copy of an output.
     Remove {
         #[command(flatten)]
         whom: Whom,
-        /// Remove it at once, even if outputs are lost with it
+        /// Remove the node immediately, even if task outputs are lost as a result
         #[arg(long)]
         force: bool,
     },
-    /// Create the cluster although some addresses of the join list will not answer
+    /// Bootstrap the cluster even though some addresses in the join list will never respond
     Found {
-        /// The addresses that will not answer, as written in the join list. Use this only for nodes that will never
-        /// return: if one of them has promised to create or join another cluster, there may be two clusters
+        /// Addresses to leave out, exactly as written in the join list. Use this only for nodes that will never return:
+        /// if such a node has already agreed to create or join another cluster, you may end up with two clusters
         #[arg(long, value_delimiter = ',', required = true, value_name = "ADDR,ADDR,…")]
         without: Vec<String>,
     },
@@ -72,7 +74,7 @@ pub async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic>
             let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
             let Some(master) = &status.master else {
                 return Err(Diagnostic::new(Code::NoQuorum, "no master is known")
-                    .hint("an election takes a moment; `tenure status` shows what the cluster waits for"));
+                    .hint("an election takes a moment; `tenure status` shows what the cluster is waiting for"));
             };
             print_master(&status, master, &or_dash(status.master_label.as_ref()), status.epoch, frame);
         }
@@ -160,8 +162,7 @@ async fn change(change: Change, node: &str, frame: &Frame) -> Result<Exit, Diagn
     }
     let output = &frame.output;
     if !wants_vote && roster.voters.len() == 2 {
-        output
-            .note("two voters are left, and the cluster needs both: `tenure node promote` a third one, or a new node");
+        output.note("two voters are left, and the cluster needs both: `tenure node promote` an existing or a new node");
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(roster),

@@ -21,13 +21,15 @@ use crate::shell::times;
 /// Flags of `status`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Wait until the node is ready: it has its final role and the data; at most --timeout (30 s)
+    /// Wait until the node is ready, which means that it has its final role and the cluster's data. Waits for at most
+    /// --timeout, by default 30s
     #[arg(long)]
     exit_when_ready: bool,
-    /// Print the status again when it changes: in place on a terminal, and otherwise one line for each change
+    /// Print the status again whenever it changes. A terminal is updated in place; other outputs get one line per
+    /// change
     #[arg(long, conflicts_with = "exit_when_ready")]
     watch: bool,
-    /// Exit with 1 while the cluster has a critical problem, and with 4 if the node could not check that
+    /// Exit with 1 if the cluster has a critical problem, and with 4 if the node could not check for problems
     #[arg(long, conflicts_with = "watch")]
     check: bool,
 }
@@ -82,7 +84,7 @@ async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &
     let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
     let link = or_dash(voter.link.as_ref());
     frame.output.note(
-        "there is only one voter: without that node, nothing works; without its disk, all data is lost. To add voters:",
+        "there is only one voter: the cluster stops without it, and all data is lost without its disk. To add voters:",
     );
     if let Some(missing) = missing(frame).await {
         let node = format!("tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}");

@@ -17,13 +17,14 @@ use crate::shell::output::Format;
 /// The verbs under `fence`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Record a fence for a file; exits with 6 if a higher one is recorded
+    /// Record a fencing token for a file; exits with 6 if a higher token is already recorded
     Check(Held),
-    /// Record a fence and replace the file with stdin, in one step; exits with 6 if a higher one is recorded
+    /// Atomically record a fencing token and replace the file with stdin; exits with 6 if a higher token is already
+    /// recorded
     Write(Held),
-    /// Print the fence that is recorded for a file
+    /// Print the fencing token that is recorded for a file
     Show {
-        /// The file
+        /// Protected file
         file: PathBuf,
     },
 }
@@ -31,10 +32,10 @@ pub enum Verb {
 /// The file to protect, and the fence of its writer.
 #[derive(Debug, clap::Args)]
 pub struct Held {
-    /// The file; its fence is stored in FILE.fence
+    /// Protected file; its fencing token is stored in FILE.fence
     file: PathBuf,
-    /// Fence of the lock or other right that the writer holds
-    #[arg(long, env = "TENURE_FENCE", value_name = "NUMBER")]
+    /// Fencing token of the lock or other primitive that the writer holds
+    #[arg(long, visible_alias = "fencing-token", env = "TENURE_FENCE", value_name = "NUMBER")]
     fence: u64,
 }
 
@@ -56,7 +57,10 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Show { file } => match File::current(&file)? {
             Some(fence) => tell(frame, &file, fence),
             None => {
-                return Err(Diagnostic::new(Code::NotFound, format!("no fence is recorded for {}", file.display())));
+                return Err(Diagnostic::new(
+                    Code::NotFound,
+                    format!("no fencing token is recorded for {}", file.display()),
+                ));
             }
         },
     }

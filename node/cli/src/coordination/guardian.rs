@@ -159,7 +159,7 @@ impl Guarded {
             }
             Err(error) if guardian.wait().await.map_err(failed)?.code() == Some(Exit::LOST.0.into()) => {
                 tracing::debug!(%error, "the guardian did not start the command");
-                Err(Diagnostic::new(Code::Lost, "the lock or other right was lost before the command could start"))
+                Err(Diagnostic::new(Code::Lost, "the lock or other primitive was lost before the command could start"))
             }
             Err(error) => Err(failed(error)),
         }
@@ -283,7 +283,7 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
     let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
     if code == 0 {
         if !descendants.linger() && args.keep_stdin {
-            warn("the command has left processes in the background; they are stopped, so their output may be cut");
+            warn("the command has left processes in the background; they are stopped, so their output may be cut off");
         }
         descendants.ask_to_end(args.grace, Duration::ZERO);
     } else {
@@ -298,7 +298,7 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
     descendants.kill();
     // A terminal can stop the guardian for writing.
     if kills_filter && !has_terminal {
-        warn("a filter of the command did not finish in time and was killed, so its output may be cut");
+        warn("a filter of the command did not finish in time and was killed, so its output may be cut off");
     }
 }
 

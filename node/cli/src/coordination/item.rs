@@ -45,7 +45,7 @@ impl Item {
         let item = Self { file: written(), value };
         match item.without_file() {
             Some(why) if item.word().is_none() => {
-                Err(Diagnostic::new(Code::Internal, why).hint("set TMPDIR to a writable folder"))
+                Err(Diagnostic::new(Code::Internal, why).hint("set TMPDIR to a writable directory"))
             }
             _ => Ok(item),
         }

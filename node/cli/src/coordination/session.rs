@@ -15,29 +15,32 @@ use crate::shell::times;
 /// The verbs under `session`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List client sessions, oldest first. Kind `owner` owns keys and rights; kind `requests` numbers the requests of
-    /// a node or a program, so that each is executed once
+    /// List client sessions, oldest first
+    ///
+    /// A session of kind `owner` owns keys, locks and other primitives. A session of kind `requests` numbers the
+    /// requests of a node or a program, so that each request is executed only once.
     Ls {
-        /// Only sessions after this one
+        /// List only the sessions after this id
         #[arg(long, value_name = "SESSION")]
         after: Option<String>,
         /// Maximum number of sessions to list [default: all]
         #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
         limit: u32,
     },
-    /// Run a command with its own session. TENURE_SESSION holds the session's id, and the session ends with the
-    /// command
+    /// Run a command in a new session, which ends when the command exits
+    ///
+    /// The environment variable TENURE_SESSION holds the id of the session.
     Open {
-        /// Label of the session in lists
+        /// Label under which the session is listed
         #[arg(long, default_value = "session open")]
         label: String,
         #[command(flatten)]
         under: Under,
     },
-    /// End a session, and with it everything that it owns
+    /// End a session, and release everything that it owns
     #[command(aliases = ["end", "rm"])]
     Kill {
-        /// The session, such as s42
+        /// Id of the session, such as s42
         session: String,
     },
 }

@@ -85,8 +85,8 @@ impl Context {
     /// If the folder cannot be created or written.
     pub fn save(&self) -> Result<(), Diagnostic> {
         let folder = folder().ok_or_else(|| {
-            Diagnostic::new(Code::Config, "no folder for the context file: the home folder is unknown")
-                .hint("set TENURE_CONTEXT to a folder")
+            Diagnostic::new(Code::Config, "no directory for the context file: the home directory is unknown")
+                .hint("set TENURE_CONTEXT to a directory")
         })?;
         remove_if(&folder, |context| !context.runs());
         let path = folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid));

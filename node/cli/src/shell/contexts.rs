@@ -161,8 +161,8 @@ pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
         .or_else(|| set("XDG_CONFIG_HOME").map(|config| config.join("tenure")))
         .or_else(|| home().map(|home| home.join(".config/tenure")));
     folder.map(|folder| folder.join("context.toml")).ok_or_else(|| {
-        Diagnostic::new(Code::Config, "no folder for contexts: the home folder is unknown")
-            .hint("set TENURE_CONTEXT to a folder")
+        Diagnostic::new(Code::Config, "no directory for contexts: the home directory is unknown")
+            .hint("set TENURE_CONTEXT to a directory")
     })
 }
 

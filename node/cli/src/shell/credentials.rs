@@ -20,14 +20,14 @@ use crate::shell::context::set;
 /// Flags for the credentials, which every verb understands.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct CredentialArgs {
-    /// File with the token for a node that needs one [env: TENURE_TOKEN, which is the token itself]
+    /// File with an access token [env: TENURE_TOKEN, which holds the token itself]
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// File with the authority that issues the certificates of the nodes: see `tenure secret authority` [env:
-    /// TENURE_CA]
+    /// File with the CA certificate that verifies the nodes; see `tenure secret authority` [env: TENURE_CA]
     #[arg(long, global = true, value_name = "FILE")]
     ca: Option<PathBuf>,
-    /// Saved context with the nodes, the token and the authority [default: the one that `tenure context use` has chosen]
+    /// Saved context with node addresses, a token and a CA certificate [default: the context selected by `tenure
+    /// context use`]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
 }
@@ -35,10 +35,10 @@ pub struct CredentialArgs {
 /// Flags of a verb that needs no token if it has the secret of the cluster.
 #[derive(Debug, clap::Args)]
 pub struct SecretArgs {
-    /// Use the secret of the cluster in this file instead of a token; it allows everything
+    /// Authenticate with the cluster secret in this file instead of a token; the secret grants all permissions
     #[arg(long, value_name = "FILE")]
     pub(crate) secret: Option<PathBuf>,
-    /// The cluster's name, which is needed with --secret
+    /// Name of the cluster, which must be correct when --secret is used
     #[arg(long, env = "TENURE_CLUSTER", default_value = "tenure", value_name = "NAME")]
     pub(crate) cluster: String,
 }

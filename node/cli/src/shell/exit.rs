@@ -48,18 +48,18 @@ Exit codes of tenure
     1  the job, task, actor or node failed, or `tenure doctor` or `tenure status --check` found a fault
     2  usage: the command line, or a value in it, is invalid
     3  no node was reached
-    4  no quorum, no master at the moment, or no answer in time: try again later
+    4  no quorum, no master at the moment, or no response in time: try again later
     5  not found
-    6  conflict: the key is at another revision, the task has ended, the cluster is full,
-       another client holds the right, or the right was granted to a later holder
-   75  the right (such as a lock) or its session was lost, and the command was stopped
-   77  access denied: there is no valid token, or it does not allow this
+    6  conflict: the key is at another revision, the task has finished, the cluster is full,
+       another client holds the lock or other primitive, or it was granted to a later holder
+   75  a lock, another primitive or its session was lost, and the command was stopped
+   77  access denied: there is no valid token, or the token does not allow this operation
   124  --timeout expired while the command waited, for example for a task
   129  the terminal was closed
   130  interrupted (Ctrl-C)
   141  the reader of the output closed the pipe, as `| head` does
   143  terminated
 
-With -o json an error is one line of JSON on stderr: a problem document (RFC 9457) with `code`, `retryable`,
+With -o json, an error is one line of JSON on stderr: a problem document (RFC 9457) with `code`, `retryable`,
 `maybe_applied`, `master`, `causes` and `hint`. `maybe_applied` is true if the request may have been executed.
 ";

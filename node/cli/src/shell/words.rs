@@ -84,7 +84,9 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
                 return list(text).into();
             }
             let (flag, value) = text.split_once('=').map_or((text, None), |(flag, value)| (flag, Some(value)));
-            let is_list = |arg: &Arg| arg.get_long() == flag.strip_prefix("--") && arg.get_value_delimiter().is_some();
+            let is_list = |arg: &Arg| {
+                flag.strip_prefix("--").is_some_and(|name| has_name(arg, name)) && arg.get_value_delimiter().is_some()
+            };
             match (verb.get_arguments().any(is_list), value) {
                 (true, Some(value)) => return format!("{flag}={}", list(value)).into(),
                 (true, None) => is_list_value = true,
@@ -96,11 +98,16 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
         .collect()
 }
 
+/// Returns true if `name`, which has no dashes in front, is the long name of a flag or one of its aliases.
+pub fn has_name(flag: &Arg, name: &str) -> bool {
+    flag.get_long() == Some(name) || flag.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
+}
+
 /// Returns true if a word is a flag of one of these commands, and the next word is its value.
 fn awaits_value(word: &str, commands: [&Command; 2]) -> bool {
     let flags = || commands.into_iter().flat_map(Command::get_arguments).filter(|arg| arg.get_action().takes_values());
     if let Some(name) = word.strip_prefix("--") {
-        return flags().any(|flag| flag.get_long() == Some(name));
+        return flags().any(|flag| has_name(flag, name));
     }
     // Short flags can share a word with each other and with a value: `-qo json`, `-ojson`.
     let takes_value = |letter: char| flags().any(|flag| flag.get_short() == Some(letter));

@@ -55,19 +55,19 @@ pub struct Args {
     /// Number of times to measure each fault, each start of a cluster, and each mode of `secure`
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Time for which every rate is measured
+    /// Duration of each throughput measurement
     #[arg(long, default_value = "3s", value_parser = parse::duration, value_name = "TIME")]
     length: Duration,
-    /// With `backlog` and `decisions`: number of tasks that wait
+    /// For `backlog` and `decisions`: number of waiting tasks
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(backlog::WAITING))]
     waiting: u32,
-    /// With `actors`: number of actors whose memory is measured
+    /// For `actors`: number of actors whose memory use is measured
     #[arg(long, default_value_t = 300_000, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1_000..=1_000_000))]
     actors: u32,
-    /// With `failover` and `secure`: run every node in a network namespace of its own; `failover` breaks the network.
-    /// Needs root
+    /// For `failover` and `secure`: run every node in its own network namespace, so that `failover` can inject network
+    /// faults. Needs root
     #[arg(long)]
     netns: bool,
     #[command(flatten)]
@@ -89,23 +89,24 @@ pub enum Name {
     Primitives,
     /// Reads and writes of keys over HTTP
     Http,
-    /// Commands that do nothing, through `map` and `worker exec`, beside `xargs`
+    /// Empty commands run through `map` and `worker exec`, compared with `xargs`
     Commands,
-    /// Calls of durable actors beside transactions, their failovers, a rolling restart, and their memory
+    /// Durable actors: calls compared with transactions, failovers, a rolling restart, and memory use
     Actors,
     /// Submissions, memory, failovers and restarts while many tasks wait
     Backlog,
-    /// Time that the master needs to grant a task while many others wait, without disk and network
+    /// Time that the master needs to assign a task while many others wait, excluding disk and network
     Decisions,
-    /// Keys and tasks with encrypted traffic between nodes, beside the same without encryption
+    /// Keys and tasks with and without encryption between nodes
     Secure,
-    /// Writes to a cluster with a secret, while its nodes refuse invalid gossip and silent connections
+    /// Writes to an encrypted cluster while its nodes reject invalid gossip and idle connections
     Strangers,
-    /// The port for ZooKeeper's clients, beside ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in CLASSPATH
+    /// The ZooKeeper-compatible port, compared with ZooKeeper itself; needs `java`, and ZooKeeper from Debian or in
+    /// CLASSPATH
     Zookeeper,
     /// Hundreds of nodes: the cost of joining, faults, idle workers, departures, and the slowest failover
     Fleet,
-    /// The first seven; the others need much memory or take minutes
+    /// The first seven benchmarks; the others need a lot of memory or take minutes
     All,
 }
 
@@ -119,7 +120,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return on_networks(args, frame).await;
     }
     if platform::is_portable() {
-        frame.output.note("processor time, memory and disk writes are measured only on Linux; their figures are NaN");
+        frame.output.note("CPU time, memory and disk writes are measured only on Linux; their figures are NaN");
     }
     tokio::select! {
         result = bench(&args, frame) => result,

@@ -64,7 +64,7 @@ pub(super) async fn measure(
 /// Creates the file of a secret in a temporary folder.
 pub(super) fn new_secret() -> Result<(TempDir, PathBuf), Diagnostic> {
     let folder = tempfile::tempdir()
-        .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary folder: {error}")))?;
+        .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary directory: {error}")))?;
     let file = folder.path().join("bench.secret");
     secret::create(&file)?;
     Ok((folder, file))

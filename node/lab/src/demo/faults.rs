@@ -27,9 +27,9 @@ use crate::processes::Processes;
 pub enum Fault {
     /// Kill the master with `kill -9` after 40 % of the frames, and restart it 3 s later
     Kill,
-    /// Freeze the master with SIGSTOP after 75 % of the frames, and continue it 7 s later
+    /// Freeze the master with SIGSTOP after 75 % of the frames, and resume it 7 s later
     Pause,
-    /// No fault
+    /// Inject no faults
     None,
 }
 
@@ -120,7 +120,7 @@ impl Faults<'_> {
             screen.event(
                 Paint::Odd,
                 "●",
-                &format!("{label} continues as the old master of epoch {}", failover.from.epoch),
+                &format!("{label} resumes as the old master of epoch {}", failover.from.epoch),
             );
             let late = self.refused(&failover.from, &held).await?;
             screen.event(Paint::Good, "⊘", &format!("late result of {label} refused: {}", late.text));

@@ -48,9 +48,9 @@ use crate::processes::{Processes, Settings};
 /// A story that the demo can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Show {
-    /// Render a Mandelbrot zoom while the master is killed and the next one is frozen
+    /// Render a Mandelbrot zoom while the master is killed and its successor is frozen
     Render,
-    /// Show why a lock alone does not stop a task from taking effect twice, and what does
+    /// Show why a lock alone does not prevent a task from taking effect twice, and what does prevent it
     LockIsNotEnough,
 }
 
@@ -60,17 +60,17 @@ pub struct Args {
     /// Demo to run
     #[arg(value_enum, default_value = "render", value_name = "STORY")]
     show: Show,
-    /// Faults to cause during the demo `render`
+    /// Faults to inject during the `render` demo
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause", value_name = "FAULT[,FAULT]")]
     faults: Vec<Fault>,
-    /// Keep the cluster running at the end, until Ctrl-C, and keep its folder
+    /// After the demo, keep the cluster running until Ctrl-C, and keep its directory
     #[arg(long)]
     keep: bool,
-    /// Print plain lines and no progress bar, for logs
+    /// Print plain lines without a progress bar, for log files
     #[arg(long)]
     no_ui: bool,
-    /// Folder for the picture
-    #[arg(long, default_value = "tenure-demo", value_name = "FOLDER")]
+    /// Directory in which the rendered picture is saved
+    #[arg(long, default_value = "tenure-demo", value_name = "DIR")]
     out: PathBuf,
 }
 
@@ -257,7 +257,7 @@ fn save_picture(folder: &Path, frames: &[Option<render::Frame>]) -> Result<PathB
     std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, picture::contact_sheet(frames))).map_err(
         |error| {
             Diagnostic::new(Code::Config, format!("cannot write {}: {error}", path.display()))
-                .hint("name another folder with --out")
+                .hint("choose another directory with --out")
         },
     )?;
     Ok(path)

@@ -172,7 +172,7 @@ impl Processes {
         let temporary = match settings.folder {
             Some(_) => None,
             None => {
-                Some(tempfile::Builder::new().prefix("tenure-").tempdir().map_err(io("create a temporary folder"))?)
+                Some(tempfile::Builder::new().prefix("tenure-").tempdir().map_err(io("create a temporary directory"))?)
             }
         };
         let folder = match (&settings.folder, &temporary) {

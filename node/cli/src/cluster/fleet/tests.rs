@@ -56,6 +56,14 @@ fn filters_combine_and_list_every_match() {
 }
 
 #[test]
+fn down_is_a_synonym_for_unreachable() {
+    let parse = |state: &str| node_state().parse_ref(&clap::Command::new("ls"), None, state.as_ref()).ok();
+    assert_eq!(parse("down").as_deref(), Some("unreachable"));
+    assert_eq!(parse("left").as_deref(), Some("left"));
+    assert_eq!(parse("gone"), None);
+}
+
+#[test]
 fn unknown_sessions_are_no_trouble() {
     let members: Vec<Member> = thousand().into_iter().map(|member| Member { session: None, ..member }).collect();
     assert!(!counts(&nodes(&members)).contains("no-session"));

@@ -19,8 +19,8 @@ pub struct Args {
     /// After the list, print changes as they happen; with `-o json`, one object per line
     #[arg(long, conflicts_with_all = ["state", "name", "label"])]
     watch: bool,
-    /// List only the nodes in one of these states, separated by commas
-    #[arg(long, value_delimiter = ',', value_parser = fleet::NODE_STATES)]
+    /// List only the nodes in one of these states, separated by commas; `down` is a synonym for `unreachable`
+    #[arg(long, value_delimiter = ',', value_parser = fleet::node_state())]
     state: Vec<String>,
     #[command(flatten)]
     filter: Filter,
@@ -108,7 +108,10 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                 .collect();
             output.table(&head, &rows);
             for member in members.iter().filter(|member| member.is_drained) {
-                output.note(format!("{} is drained: `tenure worker undrain` gives it tasks again", member.label));
+                output.note(format!(
+                    "{} is drained: run `tenure worker undrain` to let it receive tasks again",
+                    member.label
+                ));
             }
             for member in members {
                 if let Some(Some(failing)) = &member.failing {
@@ -124,7 +127,7 @@ fn failure(failing: &Failing) -> String {
     let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
     let last = if failing.last_failure.is_empty() { "" } else { "; last failure: " };
     format!(
-        "is avoided by some tasks of kind `{}`: they have failed there{since} and succeed elsewhere{last}{}",
+        "is avoided by some tasks of type `{}`: they have failed there{since} and succeed elsewhere{last}{}",
         failing.kind, failing.last_failure
     )
 }

@@ -108,7 +108,7 @@ impl Snapshot {
 
 fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
     api::types::from_json(&document)
-        .map_err(|error| Diagnostic::new(Code::Internal, format!("the answer of the node cannot be read: {error}")))
+        .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot read the node's response: {error}")))
 }
 
 /// Returns the time since the epoch began. Nodes that started later know only a part of it, so this is the longest time

@@ -15,10 +15,10 @@ use crate::shell::output::Format;
 /// `tenure barrier NAME PARTIES`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The barrier
+    /// Name of the barrier
     #[arg(value_parser = parse::name)]
     name: String,
-    /// Number of clients that it waits for
+    /// Number of clients that must arrive before the barrier opens
     parties: u32,
 }
 
@@ -45,7 +45,7 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
                 parse::duration_text(timeout)
             );
             Diagnostic::new(Code::Timeout, why)
-                .hint("this client no longer waits; run the command again, with a longer --timeout")
+                .hint("this client has stopped waiting; run the command again, with a longer --timeout")
         }
         _ => error,
     })?;

@@ -89,7 +89,8 @@ fn out_of_line(session: &HeldSession, right: &RightId, unanswered: Option<Diagno
     }
     unanswered.unwrap_or_else(|| {
         let why = format!("no quorum: the session was not renewed in time while it waited for {}", named(right));
-        Diagnostic::new(Code::NoQuorum, why).hint("try again later; `tenure status` shows what the cluster waits for")
+        Diagnostic::new(Code::NoQuorum, why)
+            .hint("try again later; `tenure status` shows what the cluster is waiting for")
     })
 }
 

@@ -15,27 +15,27 @@ use crate::shell::output::Format;
 pub enum Verb {
     /// Add to a counter, and print its new value
     Add {
-        /// The counter
+        /// Name of the counter
         #[arg(value_parser = parse::name)]
         name: String,
-        /// The number to add
+        /// Amount to add, which may be negative
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
-        /// Add nothing if this key was used within the last hour
-        #[arg(long, value_name = "KEY")]
+        /// Idempotency key: nothing is added if this key was already used within the last hour
+        #[arg(long, visible_alias = "idempotency-key", value_name = "KEY")]
         once: Option<String>,
     },
-    /// Print a counter
+    /// Print the value of a counter
     Get {
-        /// The counter
+        /// Name of the counter
         #[arg(value_parser = parse::name)]
         name: String,
     },
     /// List counters with their values
     Ls {
-        /// Only counters whose names begin with this
+        /// List only the counters whose names begin with this prefix
         prefix: Option<String>,
-        /// Only counters after this one
+        /// List only the counters after this name
         #[arg(long, value_name = "NAME")]
         after: Option<String>,
         /// Maximum number of counters to list [default: all]
@@ -44,7 +44,7 @@ pub enum Verb {
     },
     /// Remove a counter
     Rm {
-        /// The counter
+        /// Name of the counter
         #[arg(value_parser = parse::name)]
         name: String,
     },

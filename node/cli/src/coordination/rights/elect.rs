@@ -13,7 +13,7 @@ use crate::shell::frame::Frame;
 /// `tenure elect NAME -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The election
+    /// Name of the election
     #[arg(value_parser = parse::name)]
     name: String,
     /// Value shown to clients that observe the election [default: host name and process id]

@@ -14,9 +14,9 @@ use crate::shell::frame::Frame;
 /// The verbs under `group`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Join a group while a command runs
+    /// Run a command, and be a member of a group for as long as it runs
     Join {
-        /// The group
+        /// Name of the group
         #[arg(value_parser = parse::name)]
         name: String,
         /// Value shown to clients that list the group
@@ -27,7 +27,7 @@ pub enum Verb {
     },
     /// List the members of a group
     Ls {
-        /// The group
+        /// Name of the group
         #[arg(value_parser = parse::name)]
         name: String,
     },

@@ -15,14 +15,14 @@ use crate::shell::frame::Frame;
 /// `tenure lock NAME -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The lock
+    /// Name of the lock
     #[arg(value_parser = parse::name)]
     name: String,
-    /// Wait until the lock is free, or at most for the given time, as in --wait=5s. Without a quorum, --timeout is
-    /// added to this time
+    /// Wait for the lock instead of failing if it is held. To limit the wait, give a time, as in --wait=5s. While the
+    /// cluster has no quorum, --timeout is added to this time
     #[arg(long, num_args = 0..=1, default_missing_value = "1000d", require_equals = true, value_parser = parse::duration, value_name = "TIME")]
     wait: Option<Duration>,
-    /// Share the lock with other readers
+    /// Take a shared (read) lock, which several clients can hold at the same time
     #[arg(long)]
     shared: bool,
     #[command(flatten)]

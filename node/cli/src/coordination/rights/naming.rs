@@ -16,9 +16,9 @@ pub(crate) fn named(right: &RightId) -> String {
     match kind {
         RightKind::Election => format!("the leadership of the election `{name}`"),
         RightKind::Semaphore => format!("a permit of the semaphore `{name}`"),
-        RightKind::Group => format!("the place in the group `{name}`"),
+        RightKind::Group => format!("the membership in the group `{name}`"),
         RightKind::Queue => format!("an item of the queue `{name}`"),
-        RightKind::Once => format!("the once key `{name}`"),
+        RightKind::Once => format!("the idempotency key `{name}`"),
         _ => format!("the {kind} `{name}`"),
     }
 }

@@ -13,7 +13,7 @@ use crate::shell::frame::Frame;
 /// `tenure once KEY -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Name of the work that is to be done once
+    /// Idempotency key that identifies the work
     #[arg(value_parser = parse::name)]
     key: String,
     #[command(flatten)]

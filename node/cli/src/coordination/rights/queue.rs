@@ -20,28 +20,30 @@ use crate::shell::value::{Short, Source, shown};
 /// The verbs under `queue`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// Add an item
+    /// Add an item to a queue
     Push {
-        /// The queue
+        /// Name of the queue
         #[arg(value_parser = parse::name)]
         name: String,
-        /// The item, taken literally: `-` does not mean stdin here
+        /// Item to add, taken literally: `-` does not mean stdin here
         #[arg(required_unless_present = "file", conflicts_with = "file")]
         value: Option<OsString>,
         /// Read the item from this file, `-` for stdin
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Items with a higher priority come first
+        /// Priority of the item; items with a higher priority are taken first
         #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
         priority: i32,
     },
-    /// Run a command for the first item; if there is none, wait for one
+    /// Take the first item of a queue and run a command for it
     ///
-    /// --timeout does not limit this wait. The item is removed if the command exits with 0, and returns to its place
-    /// if not. TENURE_ITEM_FILE names a file with the item. TENURE_ITEM holds the item itself, unless it contains NUL
-    /// or is longer than 128 KiB.
+    /// If the queue is empty, this command waits for an item; --timeout does not limit the wait. The item is removed if
+    /// the command exits with 0. Otherwise it returns to its position in the queue.
+    ///
+    /// The environment variable TENURE_ITEM_FILE holds the path of a file with the item. TENURE_ITEM holds the item
+    /// itself, unless the item contains a NUL byte or is longer than 128 KiB.
     Pop {
-        /// The queue
+        /// Name of the queue
         #[arg(value_parser = parse::name)]
         name: String,
         #[command(flatten)]
@@ -49,8 +51,9 @@ pub enum Verb {
     },
     /// List the queues that have items or clients
     ///
-    /// ITEMS counts the items that are free, TAKEN those that clients work on, and WAITING the clients that wait for one.
-    /// Tasks are in no such queue: `tenure kind ls` counts them.
+    /// ITEMS is the number of available items, TAKEN the number of items that clients are working on, and WAITING the
+    /// number of clients that are waiting for an item. These queues do not hold tasks; to count tasks, use `tenure kind
+    /// ls`.
     Ls,
 }
 

@@ -15,22 +15,22 @@ use crate::shell::value::cell;
 /// The verbs under `right`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
-    /// List the rights that are in use: locks, elections, semaphores, groups, barriers, once, queues
+    /// List the primitives in use: locks, elections, semaphores, groups, barriers, `once` keys and queues
     Ls {
-        /// Only rights of this kind
+        /// List only this type of primitive, such as `lock`
         kind: Option<RightKind>,
-        /// Only rights after this one, such as `lock stock`
+        /// List only the entries after this type and name, such as `lock stock`
         #[arg(long, value_name = "RIGHT")]
         after: Option<RightId>,
-        /// Maximum number of rights to list [default: all]
+        /// Maximum number of primitives to list [default: all]
         #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
         limit: u32,
     },
-    /// Show the holders of a right
+    /// Show the holders of a lock or other primitive
     Show {
-        /// The kind of the right
+        /// Type of the primitive, such as `lock`
         kind: RightKind,
-        /// The name of the right
+        /// Name of the primitive
         #[arg(value_parser = parse::name)]
         name: String,
     },
@@ -43,7 +43,8 @@ pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             let right = frame.cluster()?.holders(&RightId::new(kind, name.as_str())).await?;
             if right.revision == 0 {
                 let why = format!("no client holds or waits for the {kind} `{}`", name.escape_debug());
-                return Err(Diagnostic::new(Code::NotFound, why).hint("`tenure right ls` lists the rights in use"));
+                return Err(Diagnostic::new(Code::NotFound, why)
+                    .hint("`tenure right ls` lists the locks and other primitives in use"));
             }
             show_holders(frame, right);
             Ok(Exit::OK)

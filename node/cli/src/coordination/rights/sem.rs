@@ -13,7 +13,7 @@ use crate::shell::frame::Frame;
 /// `tenure sem NAME LIMIT -- CMD`
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The semaphore
+    /// Name of the semaphore
     #[arg(value_parser = parse::name)]
     name: String,
     /// Total number of permits

@@ -23,15 +23,15 @@ use crate::shell::frame::Frame;
 /// The command that runs under a right or session, and the settings of the session.
 #[derive(Debug, clap::Args)]
 pub struct Under {
-    /// Time after which the session and its right end if they are not renewed [default: 6s; 30s with the profile
-    /// `wan`]
+    /// Time to live of the session. If the session is not renewed for this long, it expires and loses what it holds
+    /// [default: 6s; 30s with the profile `wan`]
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     ttl: Option<Duration>,
-    /// Time between SIGTERM and SIGKILL for the command if the right is about to be lost; at most a third of the TTL,
-    /// less 100ms [default: a sixth of the TTL, at most 1s]
+    /// Time between SIGTERM and SIGKILL when the command must stop because its lock or other primitive is about to be
+    /// lost; at most a third of the TTL minus 100ms [default: a sixth of the TTL, at most 1s]
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     grace: Option<Duration>,
-    /// The command
+    /// Command to run, with its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }

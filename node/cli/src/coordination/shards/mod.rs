@@ -24,14 +24,14 @@ use crate::shell::frame::Frame;
     mut_arg("command", |words| words.required(false).requires_all(["name", "count"]))
 )]
 pub struct Args {
-    /// The set of shards [default: list all sets]
+    /// Name of the shard set [default: list all sets]
     #[arg(value_parser = parse::name)]
     name: Option<String>,
-    /// Number of shards; all members must give the same
+    /// Number of shards; must be the same for all members
     #[arg(long, value_name = "N", requires = "command")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SHARDS)))]
     count: Option<u32>,
-    /// Value shown to clients that look for a holder, such as an address [default: HOST:PID]
+    /// Value shown to clients that look up the holder of a shard, such as an address [default: HOST:PID]
     #[arg(long, requires = "command")]
     value: Option<String>,
     /// Show the holders again after each change
@@ -54,11 +54,12 @@ pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 const GRACE: &str = "Time between SIGTERM and SIGKILL for a command whose shard moves or is about to be lost; at most \
-                     a third of the TTL, less 100ms [default: a sixth of the TTL, at most 1s]";
+                     a third of the TTL minus 100ms [default: a sixth of the TTL, at most 1s]";
 
 const NOTES: &str = "\
-Each command gets TENURE_SHARD (counted from 0), TENURE_SHARDS, TENURE_FENCE and TENURE_SESSION, and no stdin.
-A shard moves only after its command has ended. A command that ends by itself starts again after a pause.
+Each command receives the environment variables TENURE_SHARD (counted from 0), TENURE_SHARDS, TENURE_FENCE (the \
+fencing token) and TENURE_SESSION. It has no stdin. A shard moves to another client only after its command has exited. \
+A command that exits on its own is restarted after a delay.
 
-Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A second signal kills them.
+Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A second signal kills the commands. \
 The exit code is 75 if the session is lost, and 2 if the command cannot start.";

@@ -76,7 +76,7 @@ impl<'a> Runner<'a> {
     /// Keeps the command of a grant running until another order comes. Returns when all its processes have ended.
     pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: Orders) -> Result<(), Diagnostic> {
         let note = |text: &str| self.output.note(format!("shard {shard}: {text}"));
-        note(&format!("granted with fence {fence}"));
+        note(&format!("granted with fencing token {fence}"));
         let (environment, mut pause) = (self.environment(shard, fence), Duration::ZERO);
         while let Some(guarded) = self.start(&environment, &mut orders).await? {
             let began = Instant::now();

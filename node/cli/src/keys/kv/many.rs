@@ -19,16 +19,16 @@ use crate::shell::value::{Short, Source, cell};
 /// Flags of `kv ls`.
 #[derive(Debug, clap::Args)]
 pub struct Ls {
-    /// Only keys that begin with this
+    /// List only the keys that begin with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only keys after this one
+    /// List only the keys after this key
     #[arg(long, value_name = "KEY", default_value = "", hide_default_value = true)]
     after: String,
     /// Maximum number of keys to list [default: all]
     #[arg(long, default_value_t = u32::MAX, hide_default_value = true)]
     limit: u32,
-    /// List one level: its keys, and its folders with the number of keys in each. A folder ends with `/`
+    /// List one level, like a directory: its keys, and each prefix up to the next `/` with the number of keys below it
     #[arg(long)]
     folders: bool,
 }
@@ -36,13 +36,13 @@ pub struct Ls {
 /// Flags of `kv watch`.
 #[derive(Debug, clap::Args)]
 pub struct Watch {
-    /// Only keys that begin with this
+    /// Watch only the keys that begin with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
     /// Begin with the changes after this revision [default: only new changes]
     #[arg(long, value_name = "REVISION")]
     from: Option<u64>,
-    /// End after this many changes
+    /// Exit after this many changes
     #[arg(long, value_name = "N")]
     count: Option<usize>,
 }

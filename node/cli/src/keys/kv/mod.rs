@@ -22,24 +22,24 @@ use crate::shell::value::{Short, Source};
 pub enum Verb {
     /// Print the value of a key
     Get {
-        /// The key
+        /// Key to read
         key: String,
     },
     /// Set a key, and print its revision (only the number if stdout is not a terminal)
     #[command(alias = "set")]
     Put {
-        /// The key
+        /// Key to set
         key: String,
-        /// The value; `-` reads stdin, except after `--`
+        /// New value; `-` reads it from stdin, except after `--`
         #[arg(required_unless_present = "file", conflicts_with = "file")]
         value: Option<OsString>,
         /// Read the value from this file, `-` for stdin
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Only if the key is at this revision
+        /// Set the key only if it is at this revision
         #[arg(long, visible_alias = "if-revision", value_name = "REVISION", conflicts_with = "if_absent")]
         if_version: Option<u64>,
-        /// Only if there is no such key
+        /// Set the key only if it does not exist
         #[arg(long)]
         if_absent: bool,
         /// Remove the key when this session ends
@@ -48,26 +48,26 @@ pub enum Verb {
         /// Remove the key after this long, such as 30s
         #[arg(long, value_name = "TIME")]
         ttl: Option<String>,
-        /// Add the revision to the name of the key, and print that name
+        /// Append the revision to the key's name, and print the resulting name
         #[arg(long, conflicts_with_all = ["if_version", "if_absent"])]
         seq: bool,
     },
     /// Remove a key
     #[command(visible_alias = "rm")]
     Del {
-        /// The key
+        /// Key to remove
         key: String,
-        /// Only if the key is at this revision
+        /// Remove the key only if it is at this revision
         #[arg(long, visible_alias = "if-revision", value_name = "REVISION")]
         if_version: Option<u64>,
     },
-    /// Set a key if it is at the given revision (0: if it does not exist), and print the new revision
+    /// Compare and swap: set a key only if it is at the given revision, and print the new revision
     Cas {
-        /// The key
+        /// Key to set
         key: String,
-        /// The revision that the key must be at
+        /// Expected revision of the key; 0 means that the key must not exist
         revision: u64,
-        /// The value; `-` reads stdin, except after `--`
+        /// New value; `-` reads it from stdin, except after `--`
         #[arg(required_unless_present = "file", conflicts_with = "file")]
         value: Option<OsString>,
         /// Read the value from this file, `-` for stdin
@@ -76,11 +76,12 @@ pub enum Verb {
     },
     /// List keys
     Ls(many::Ls),
-    /// Print changes of keys as they happen
+    /// Print changes to keys as they happen
     Watch(many::Watch),
-    /// Read and write several keys in one step; exits with 6 if the conditions did not hold
+    /// Read and write several keys in one atomic transaction; exits with 6 if a condition does not hold
     Txn {
-        /// A file with JSON, `-` for stdin: {"when": [{"key": "a", "revision": 7}], "then": [{"put": "a", "value": "1"}], "or_else": []}
+        /// File with the transaction as JSON, or `-` for stdin. For example: {"when": [{"key": "a", "revision": 7}],
+        /// "then": [{"put": "a", "value": "1"}], "or_else": []}
         file: PathBuf,
     },
 }

@@ -25,12 +25,13 @@ use crate::shell::frame::Frame;
 /// The systems that `import` reads.
 #[derive(Debug, clap::Subcommand)]
 pub enum Import {
-    /// Copy the znodes of a running ZooKeeper, with their versions, dates, access lists and sequence numbers
+    /// Copy the znodes of a running ZooKeeper, with their versions, timestamps, ACLs and sequence numbers
     Zookeeper {
         #[command(flatten)]
         place: Place,
-        /// ZooKeeper's dataDir, and its dataLogDir if it has one; only these files tell containers and TTL znodes from others
-        #[arg(long, value_name = "FOLDER")]
+        /// ZooKeeper's dataDir; repeat the flag for its dataLogDir, if it has one. Container and TTL znodes can only be
+        /// recognised from these files
+        #[arg(long, visible_alias = "data-dir", value_name = "DIR")]
         data: Vec<PathBuf>,
         /// Read and check all znodes, and store nothing
         #[arg(long)]
@@ -41,32 +42,32 @@ pub enum Import {
 /// The systems that `export` writes to.
 #[derive(Debug, clap::Subcommand)]
 pub enum Export {
-    /// Copy keys into a running ZooKeeper, with their types, access lists and sequence numbers
+    /// Copy keys into a running ZooKeeper, with their types, ACLs and sequence numbers
     Zookeeper(Place),
 }
 
 /// A subtree in ZooKeeper.
 #[derive(Debug, clap::Args)]
 pub struct Place {
-    /// Address of one server, or of several with commas between them
+    /// Address of a ZooKeeper server, or several addresses separated by commas
     #[arg(value_name = "HOST:PORT")]
     servers: String,
     /// Znode to copy, with everything below it
     #[arg(default_value = "/", value_parser = key, value_name = "PATH")]
     key: String,
-    /// Identity with which ZooKeeper's access lists are passed, for example that of its super user; can be repeated
+    /// Digest credentials that satisfy ZooKeeper's ACLs, such as its superuser's; can be repeated
     #[arg(long, env = "TENURE_ZOOKEEPER_AUTH", hide_env_values = true, value_name = "USER:PASSWORD")]
     auth: Vec<String>,
-    /// Log in by SASL with DIGEST-MD5
+    /// Log in with SASL (DIGEST-MD5)
     #[arg(long, env = "TENURE_ZOOKEEPER_SASL", hide_env_values = true, value_name = "USER:PASSWORD")]
     sasl: Option<String>,
-    /// Use TLS, and trust the servers of this authority
+    /// Connect with TLS, and verify the servers with this CA certificate
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Certificate to show to ZooKeeper
+    /// Client certificate to present to ZooKeeper
     #[arg(long, requires_all = ["tls_ca", "tls_key"], value_name = "FILE")]
     tls_cert: Option<PathBuf>,
-    /// Private key of --tls-cert
+    /// Private key for --tls-cert
     #[arg(long, requires = "tls_cert", value_name = "FILE")]
     tls_key: Option<PathBuf>,
 }
@@ -89,7 +90,7 @@ pub async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
     let copied = import::run(&mut place.connect().await?, &place.key, &kinds, cluster.as_ref()).await?;
     copied.show(if dry_run { "would import" } else { "imported" }, frame);
     if data.is_empty() {
-        frame.output.note("containers and TTL znodes count as persistent ones: only --data tells them apart");
+        frame.output.note("containers and TTL znodes count as persistent znodes: only --data tells them apart");
     }
     Ok(Exit::OK)
 }

@@ -37,7 +37,7 @@ pub(super) async fn measure(fleet: &mut Fleet, size: usize, output: &Output) -> 
     let connections = (opened_connections() - opened) / workers as f64;
     let cpu_ms = Usage::of_all(fleet.rig.own()?).since(used).cpu_us / 1000.0 / workers as f64;
     output.note(format!(
-        "fleet.join.{size}: {:.0} ms; {connections:.1} connections and {cpu_ms:.0} ms of processor time per worker",
+        "fleet.join.{size}: {:.0} ms; {connections:.1} connections and {cpu_ms:.0} ms of CPU time per worker",
         ms(time)
     ));
     Ok(Join { size, time, connections, cpu_ms })

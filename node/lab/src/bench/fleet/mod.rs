@@ -33,21 +33,22 @@ use super::{SLOTS_FEW, failover, secure};
 
 // Flags of `bench fleet`. A doc comment would become the description of the command.
 #[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Options of the benchmark `fleet`")]
 pub(super) struct FleetArgs {
-    /// With `fleet`: the parts to run, separated by commas; by default all
+    /// Parts to run, separated by commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
     parts: Vec<Part>,
-    /// With `fleet`: numbers of nodes, separated by commas; `faults` uses the largest, and `churn` the smallest
+    /// Cluster sizes in nodes, separated by commas; `faults` uses the largest size, and `churn` the smallest
     #[arg(long, default_value = "10,100,250", value_delimiter = ',', value_name = "N")]
     #[arg(value_parser = between(7, 4096))]
     sizes: Vec<usize>,
-    /// With `fleet`: number of idle outside workers in the part `placement`
+    /// Number of idle external workers in the part `placement`
     #[arg(long, default_value_t = 3000, value_name = "N", value_parser = between(1, 3072))]
     idle_workers: usize,
-    /// With `fleet`: number of nodes that join and leave in the part `churn`
+    /// Number of nodes that join and leave in the part `churn`
     #[arg(long, default_value_t = 1150, value_name = "N", value_parser = between(1, 4000))]
     departures: usize,
-    /// With `fleet`: number of masters that the part `failover` kills
+    /// Number of masters that the part `failover` kills
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = between(1, 1000))]
     kills: usize,
 }
@@ -55,15 +56,15 @@ pub(super) struct FleetArgs {
 /// The parts of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Part {
-    /// Connections and processor time for each worker, when all start at once
+    /// Connections and CPU time per worker when all workers start at the same time
     Join,
-    /// Harm to healthy nodes by a start, a burst, a killed master, and frozen and killed workers
+    /// Effects on healthy nodes of a mass start, a burst, a killed master, and frozen and killed workers
     Faults,
-    /// The master's processor time for a task, beside idle workers
+    /// The master's CPU time per task while many workers are idle
     Placement,
-    /// Traffic at rest, after many workers have left
+    /// Network traffic of an idle cluster after many workers have left
     Churn,
-    /// The slowest replacement of a killed master, beside the median
+    /// The slowest and the median time to replace a killed master
     Failover,
 }
 

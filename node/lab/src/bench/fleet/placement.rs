@@ -30,7 +30,7 @@ pub(super) async fn measure(
     register(&fleet, idle).await?;
     let beside = task_cpu_us(&fleet.rig.client, pid, length).await?;
     if fleet.epoch().await? != epoch {
-        let changed = Diagnostic::new(Code::Fatal, "the master changed while its processor time was measured");
+        let changed = Diagnostic::new(Code::Fatal, "the master changed while its CPU time was measured");
         return Err(changed.hint("stop other programs on this machine, and try again"));
     }
     Ok([

@@ -17,9 +17,9 @@ impl Line {
     pub(super) fn words(&self) -> String {
         let Self { attempt, what, fence } = self;
         match what.as_str() {
-            LOCKS => format!("{attempt} has the lock with fence {fence}"),
+            LOCKS => format!("{attempt} has the lock with fencing token {fence}"),
             UNLOCKS => format!("{attempt} did the work and releases the lock"),
-            BEGINS => format!("{attempt} begins with fence {fence}"),
+            BEGINS => format!("{attempt} begins with fencing token {fence}"),
             _ => format!("{attempt} {what}"),
         }
     }

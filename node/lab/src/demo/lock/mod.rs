@@ -44,21 +44,21 @@ const WAYS: [Way; 4] = [
     },
     Way {
         name: "lock-and-fence",
-        title: "a lock and a fence check",
+        title: "a lock and a fencing token",
         effect: r#"tenure fence check "$SINK" && echo $TENURE_ONCE_KEY >> "$SINK""#,
-        lesson: "A fence check refuses a replaced lock holder. Here, each worker wrote while it held the lock.",
+        lesson: "A fencing token stops a replaced lock holder. Here, each worker wrote while it held the lock.",
     },
     Way {
         name: "once-key",
-        title: "a lock, a fence check, and a once key in the file",
+        title: "a lock, a fencing token, and an idempotency key in the file",
         effect: r#"tenure fence check "$SINK" && { grep -sqx $TENURE_ONCE_KEY "$SINK" || echo $TENURE_ONCE_KEY >> "$SINK"; }"#,
-        lesson: "The file stores the once key with the data. The second worker finds the key and writes nothing.",
+        lesson: "The file stores the idempotency key with the data. The second worker finds it and writes nothing.",
     },
     Way {
         name: "effects",
         title: "cx.effects(), which stores it with the result",
         effect: r#"echo '{"add":"lock-is-not-enough"}' >> "$TENURE_EFFECTS""#,
-        lesson: "The cluster stores effect and result in one step. A late result is refused, and its effect with it.",
+        lesson: "The cluster stores the effect and the result atomically, so it refuses a late result and its effect.",
     },
 ];
 
