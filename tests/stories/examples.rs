@@ -11,7 +11,7 @@ use crate::support::{BINARY, Turn};
 fn every_example_runs_to_its_end() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
-    // All run at once, because each of them mostly waits.
+    // The programs run concurrently, because each of them mostly waits.
     let programs: Vec<Program> = names().into_iter().map(|name| Program::start(name, home.path())).collect();
     programs.into_iter().for_each(Program::check);
 }
@@ -21,6 +21,17 @@ fn workflows_outlast_a_kill_at_each_boundary() {
     let _turn = Turn::take_heavy();
     let home = tempfile::tempdir().expect("a temporary folder");
     Program::start("workflows".to_owned(), home.path()).check();
+}
+
+#[test]
+fn the_coordination_tutorial_quotes_its_example_unchanged() {
+    let program = include_str!("../../examples/master_worker.rs");
+    let blocks = include_str!("../../docs/start-coordination.md").split("```rs\n").skip(1);
+    let excerpts: Vec<&str> = blocks.filter_map(|rest| Some(rest.split_once("```")?.0)).collect();
+    assert!(!excerpts.is_empty(), "the tutorial shows code");
+    for excerpt in excerpts {
+        assert!(program.contains(excerpt), "examples/master_worker.rs does not contain this code:\n{excerpt}");
+    }
 }
 
 /// A running example. It is killed if it is dropped before its end.
@@ -68,8 +79,8 @@ impl Drop for Program {
     }
 }
 
-/// Returns the names of all programs in the folder. If one is not listed in the manifest, it was not built, and the
-/// test fails.
+/// Returns the names of all programs in `examples/`. A program that is not listed in the manifest was not built, and
+/// fails the test.
 fn names() -> Vec<String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let files = std::fs::read_dir(folder).expect("there are examples").map(|file| file.expect("a file").path());
