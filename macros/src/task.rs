@@ -81,7 +81,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     })
 }
 
-/// Returns the name of the task kind: the one in the options, or else the name of the function.
+/// Returns the name of the task type: the one in the options, or else the name of the function.
 fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
     let ident = &signature.ident;
     let mut name = None;
@@ -103,7 +103,7 @@ fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
             "timeout" => {
                 format!("set this when you submit the task: `client.submit::<{ident}>(…).attempt_timeout(…)`")
             }
-            _ => "the only option is `name`, the name of the task kind: `#[task(name = \"…\")]`".to_owned(),
+            _ => "the only option is `name`, the name of the task type: `#[task(name = \"…\")]`".to_owned(),
         }))
     });
     parser.parse2(options)?;

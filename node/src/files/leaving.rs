@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use actors::links::cluster::{Backlog, Chore, FileKind, FileRef, Intent};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use sdk::handler::outputs::{OutputStore, Shelf};
+use sdk::handler::outputs::{OutputDir, OutputStore};
 use sdk::mutex::lock;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -146,7 +146,9 @@ impl Files {
     async fn count_unjudged(&self) -> u64 {
         let known = self.ledger().ids();
         let count = move |disk: &OutputStore| {
-            disk.list().filter(|it| matches!(it.shelf, Shelf::Own | Shelf::Copies) && !known.contains(&it.id)).count()
+            disk.list()
+                .filter(|it| matches!(it.dir, OutputDir::Own | OutputDir::Copies) && !known.contains(&it.id))
+                .count()
         };
         self.on_disk(count).await as u64
     }

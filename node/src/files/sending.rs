@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use actors::links::cluster::{FileAnswer, FileId, FileQuestion, FileRef, Held, Intent, PUT_MAX};
 use protocol::NodeId;
-use sdk::handler::outputs::{LocalFile, Shelf};
+use sdk::handler::outputs::{LocalFile, OutputDir};
 use sdk::mutex::lock;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -214,7 +214,7 @@ impl Files {
     /// Notes that a file is in the store. A copy has served its purpose then, and the next sweep sets an original aside.
     pub(super) async fn note_stored(&self, id: FileId) {
         self.ledger().pair(id, Partner::Store, Intent::Pair);
-        if self.on_disk(move |disk| disk.find(id)).await.is_some_and(|local| local.shelf == Shelf::Copies) {
+        if self.on_disk(move |disk| disk.find(id)).await.is_some_and(|local| local.dir == OutputDir::Copies) {
             let _ = self.delete(vec![id]).await;
         }
     }

@@ -16,7 +16,7 @@ use protocol::TaskId;
 use protocol::state::TaskStage;
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
-use sdk::handler::outputs::{LocalFile, OutputStore, Shelf};
+use sdk::handler::outputs::{LocalFile, OutputDir, OutputStore};
 use tokio::time::sleep;
 
 use super::{Files, records};
@@ -36,7 +36,7 @@ pub(super) enum Sweep {
 #[derive(Default)]
 struct Changes {
     needless: Vec<FileId>,
-    moves: Vec<(FileId, Shelf)>,
+    moves: Vec<(FileId, OutputDir)>,
 }
 
 impl Files {
@@ -107,11 +107,11 @@ impl Files {
         }
         let Changes { mut needless, mut moves } = self.judge_outputs(outputs).await?;
         if !moves.is_empty() && !self.peers.is_open().await {
-            let giving_way = moves.drain(..).filter(|(_, shelf)| *shelf == Shelf::Spare && sweep == Sweep::Shortage);
+            let giving_way = moves.drain(..).filter(|(_, dir)| *dir == OutputDir::Spare && sweep == Sweep::Shortage);
             needless.extend(giving_way.map(|(id, _)| id));
         }
         // The next sweep repeats a change that fails.
-        self.on_disk(move |disk| moves.into_iter().for_each(|(id, shelf)| _ = disk.shelve(id, shelf))).await;
+        self.on_disk(move |disk| moves.into_iter().for_each(|(id, dir)| _ = disk.move_to(id, dir))).await;
         let count = needless.len();
         Ok(self.delete(needless).await.map_or(0, |()| count))
     }
@@ -126,8 +126,8 @@ impl Files {
             };
             let mut ledger = self.ledger();
             let is_spare = task.output_gives_way() || ledger.is_stored(local.id);
-            if is_spare != (local.shelf == Shelf::Spare) {
-                changes.moves.push((local.id, if is_spare { Shelf::Spare } else { Shelf::Own }));
+            if is_spare != (local.dir == OutputDir::Spare) {
+                changes.moves.push((local.id, if is_spare { OutputDir::Spare } else { OutputDir::Own }));
             }
             // The file of a running task stays as it is: its attempt may still write, or its outcome may be in flight.
             if task.output_gives_way() || task.stage == TaskStage::Pending {

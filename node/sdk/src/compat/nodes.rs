@@ -1,8 +1,8 @@
-//! Nodes before version 8, whose views always include their outside workers.
+//! Nodes before version 8, whose views always include their external workers.
 
 use protocol::state::{OutsideView, PauseView, WorkerView};
 
-/// Takes the outside workers out of the views of their nodes. A node also loses a kind that both have.
+/// Takes the external workers out of the views of their nodes. A node also loses a kind that both have.
 pub(crate) fn without(mut nodes: Vec<WorkerView>, workers: &[OutsideView], pauses: &PauseView) -> Vec<WorkerView> {
     for OutsideView { worker, outside, .. } in workers {
         if let Some(node) = nodes.iter_mut().find(|node| node.node == outside.via) {

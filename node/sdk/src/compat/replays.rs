@@ -164,7 +164,7 @@ async fn line_ends(
     Ok(ends)
 }
 
-/// Returns the replay of a task. Any client can choose such a once key, so only a later task counts.
+/// Returns the replay of a task. Any client can choose such an idempotency key, so only a later task counts.
 fn newer(known: &TaskDetails) -> Option<TaskId> {
     known.replay.filter(|replay| *replay > known.task)
 }

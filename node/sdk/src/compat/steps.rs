@@ -28,7 +28,7 @@ pub(crate) async fn knows_pauses(client: &Client) -> bool {
     knows(client, Version::V8).await
 }
 
-/// Waits until the cluster knows pauses. An older master would fail the task for good, or could not read the report.
+/// Waits until the cluster knows pauses. An older master would fail the task permanently, or could not read the report.
 pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send) {
     // After an error, the master decides.
     let _ = client.await_upgrade(Version::V8, on_wait).await;

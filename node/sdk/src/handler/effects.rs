@@ -131,8 +131,8 @@ impl Effects {
         lock(&self.gathered).take().unwrap_or_default()
     }
 
-    /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code, so
-    /// they would be lost otherwise.
+    /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code,
+    /// so they would be lost otherwise.
     pub(crate) async fn divert<T>(&self, step: &Arc<Self>, code: impl Future<Output = T>) -> T {
         lock(&self.steps).push(Arc::clone(step));
         let returned = IN_STEP.scope(Arc::clone(step), code).await;
@@ -196,7 +196,7 @@ impl Default for Effects {
 impl fmt::Display for EffectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TooMany { limit } => write!(f, "an attempt has {limit} effects at most"),
+            Self::TooMany { limit } => write!(f, "an attempt can have at most {limit} effects"),
             Self::TooLarge { len, limit } => {
                 write!(f, "the effects would have {len} bytes, more than the {limit} allowed")
             }
@@ -206,7 +206,7 @@ impl fmt::Display for EffectError {
             }
             Self::Twice(key) => write!(f, "an effect writes the key {key:?} already"),
             Self::Ended => write!(f, "the attempt has ended"),
-            Self::Ambiguous => write!(f, "several steps run, so the effect of a thread needs `step.effects()`"),
+            Self::Ambiguous => write!(f, "several steps are running, so a thread must use `step.effects()`"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The ids of the GPUs that a node or an outside worker offers.
+//! The ids of the GPUs that a node or an external worker offers.
 
 /// The variable that restricts a process to some GPUs.
 pub const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";

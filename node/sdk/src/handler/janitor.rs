@@ -8,12 +8,12 @@
 //! Without Linux, the janitor also ends the children themselves.
 //!
 //! A command with resources must also lose its processes in other sessions. The janitor cannot find them by their
-//! parents, because the kernel has already killed the command. So such a command has a [`Mark`], and the janitor kills all
-//! processes that have inherited it.
+//! parents, because the kernel has already killed the command. So such a command has a [`Mark`], and the janitor kills
+//! all processes that have inherited it.
 //!
-//! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this machine's
-//! byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after its end.
-//! A pipe never mixes such short messages.
+//! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this
+//! machine's byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after
+//! its end. A pipe never mixes such short messages.
 //!
 //! # Invariants
 //!

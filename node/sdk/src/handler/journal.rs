@@ -190,7 +190,7 @@ impl Journal {
         }
     }
 
-    /// Returns the number of setbacks, unless the cluster knows that the handler has gone on after all of them.
+    /// Returns the number of setbacks, unless the cluster knows that the handler has continued after all of them.
     pub(crate) fn unannounced(&self) -> Option<usize> {
         let facts = self.facts();
         (facts.announced < facts.setbacks).then_some(facts.setbacks)

@@ -10,7 +10,8 @@ pub(super) fn is_newer<T: DeserializeOwned>(input: &Value, error: &Error) -> boo
     ADDITIONS.iter().any(|words| error.starts_with(words)) || input.as_array().is_some_and(has_second_parameter)
 }
 
-/// The beginnings of serde's errors, which have no codes. In valid JSON, only the further elements of a tuple can trail.
+/// The beginnings of serde's errors, which have no codes. In valid JSON, only the further elements of a tuple can
+/// trail.
 const ADDITIONS: [&str; 3] = ["unknown variant", "unknown field", "trailing characters"];
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(crate) enum Phase {
     Active,
     /// It waits until its record is ready.
     Parked,
-    /// It waits in the same way, but can go on only in the next attempt.
+    /// It waits in the same way, but can continue only in the next attempt.
     Deferred,
     /// The attempt has a halt, and need not wait for this step.
     Halted,

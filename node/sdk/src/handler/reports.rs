@@ -8,8 +8,8 @@
 //!
 //! # Invariants
 //!
-//! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails, the
-//!   next change repeats it, and the attempt continues. A suspension writes it once more.
+//! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails,
+//!   the next change repeats it, and the attempt continues. A suspension writes it once more.
 //! * The log refuses the reports of an attempt that was replaced, by their fence.
 //! * The checkpoint is removed together with the result of the task.
 

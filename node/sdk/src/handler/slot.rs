@@ -35,7 +35,7 @@ tokio::task_local! {
 }
 
 impl Slot {
-    /// Creates a slot. `tell` is called with true when it is lent, and with false when its handler goes on.
+    /// Creates a slot. `tell` is called with true when it is lent, and with false when its handler continues.
     pub fn new(tell: impl Fn(bool) + Send + Sync + 'static) -> Self {
         Self { lender: Some(Arc::new(Lender { waits: Mutex::default(), tell: Box::new(tell) })), holder: None }
     }

@@ -74,7 +74,8 @@ struct Shared {
     /// A [`default_key`] is set at its first use, because few handlers read it.
     once_key: OnceLock<String>,
     effects: Effects,
-    /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the once key of undone work.
+    /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the idempotency key of
+    /// undone work.
     resumed_key: Option<String>,
     journal: OnceLock<Box<Journal>>,
     pauses_on_errors: AtomicBool,
@@ -82,7 +83,7 @@ struct Shared {
     freed: OnceLock<CancellationToken>,
 }
 
-/// The signal that an attempt has lost its right to run.
+/// The signal that an attempt must stop.
 #[derive(Clone, Debug)]
 pub struct Ending(Arc<EndingState>);
 
@@ -379,7 +380,7 @@ impl TaskCx {
             stored = self.store_checkpoint(state.clone()).await;
         }
         if self.is_cancelled() || matches!(stored, Err(Error::NotHeld { .. })) {
-            return Err(TaskError::retry("the attempt has lost its right to run"));
+            return Err(TaskError::retry("the attempt was revoked and must stop"));
         }
         stored.map_err(TaskError::from)
     }
@@ -421,7 +422,7 @@ pub trait TaskCxInternals {
     /// Returns [`TaskCx::planned_at`] in the form of RFC 3339.
     fn planned_at_text(&self) -> Option<String>;
 
-    /// Returns the time for which the attempt goes on without a master.
+    /// Returns the time for which the attempt continues without a master.
     fn survive_outage(&self) -> Duration;
 
     /// Returns true if the task had steps when this attempt was granted. Otherwise the attempt need not read any.
@@ -433,7 +434,7 @@ pub trait TaskCxInternals {
     /// Returns true if the task is the undo task of a step, or replays one.
     fn undoes_step(&self) -> bool;
 
-    /// Returns the beginning of the once keys of the task's steps. A replay keeps it if it takes the steps over.
+    /// Returns the beginning of the idempotency keys of the task's steps. A replay keeps it if it takes the steps over.
     fn step_key(&self) -> &str;
 
     /// Returns the resources and the GPUs of the attempt.
@@ -448,7 +449,7 @@ pub trait TaskCxInternals {
     /// Asks for more time to end, if that is possible. Processes need longer than futures.
     fn need_time(&self);
 
-    /// Returns the time that the handler has to end after it lost its right to run.
+    /// Returns the time that the handler has to end after the attempt was told to stop.
     fn grace(&self) -> Duration;
 
     /// Returns a guard until whose end the attempt keeps its resources, even after its handler. Call this once.
@@ -561,7 +562,7 @@ impl TaskCxInternals for TaskCx {
     }
 }
 
-/// Returns the once key of a task that was submitted without one.
+/// Returns the idempotency key of a task that was submitted without one.
 fn default_key(cluster: &str, task: TaskId) -> String {
     format!("{cluster}/{task}")
 }

@@ -89,7 +89,8 @@ impl TaskError {
         Self { next: Next::Resume(Box::new(Suspension::pause("", &why))), ..Self::retry(why) }
     }
 
-    /// Creates the error for an exceeded limit or a broken rule. It pauses a task with steps, and fails others for good.
+    /// Creates the error for an exceeded limit or a broken rule. It pauses a task with steps, and fails others
+    /// permanently.
     #[doc(hidden)]
     #[must_use]
     pub fn mistake(why: impl Into<String>) -> Self {

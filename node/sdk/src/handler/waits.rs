@@ -1,7 +1,7 @@
 //! The reports of an attempt about the task for which it waits. The cluster finds deadlocks with them.
 //!
-//! The oldest awaited task is enough: either it is stuck, or it ends and the next one is reported. Each report is an entry
-//! of the log, so only a wait that two looks in a row have seen is reported.
+//! The oldest awaited task is enough: either it is stuck, or it ends and the next one is reported. Each report is an
+//! entry of the log, so only a wait that two looks in a row have seen is reported.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -35,7 +35,9 @@ impl Serialize for Word {
 impl<'de> Deserialize<'de> for Word {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let form = Form::deserialize(deserializer).map_err(|_| {
-            D::Error::custom("an argument or variable must be a string, or {\"base64\": \"…\"} if it is not UTF-8")
+            D::Error::custom(
+                "an argument or environment variable must be a string, or {\"base64\": \"…\"} if it is not UTF-8",
+            )
         })?;
         match form {
             Form::Text(text) => Ok(Self(text.into())),

@@ -17,7 +17,7 @@ pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
     }
 }
 
-/// Tells the cluster of a new step before its code runs, if the handler has gone on after a setback.
+/// Tells the cluster of a new step before its code runs, if the handler has continued after a setback.
 pub(super) async fn announce(cx: &TaskCx, step: &str) {
     if let Some(setbacks) = cx.journal().unannounced() {
         blame(cx, step).await;

@@ -283,7 +283,7 @@ where
     Box::new(move |step: &'a StepCx| -> BoxFuture<'a, Result<T, TaskError>> { code(step).boxed() })
 }
 
-/// Lets another worker go on with the task. Each attempt stores an outcome first, so the task always makes progress.
+/// Lets another worker continue with the task. Each attempt stores an outcome first, so the task always makes progress.
 async fn hand_over_if_draining(turn: &Turn<'_>) {
     let (cx, journal) = (turn.cx, turn.cx.journal());
     let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);

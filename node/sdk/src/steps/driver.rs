@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! * Active steps finish before a halt or a suspension, unless the attempt has lost its right to run.
+//! * Active steps finish before a halt or a suspension, unless the attempt must stop.
 //! * A handler that awaits nothing but waits is suspended without a delay.
 
 use std::convert::Infallible;
@@ -112,7 +112,7 @@ impl Wake for Probe {
     }
 }
 
-/// Lets parked steps go on while others keep the attempt running.
+/// Lets parked steps continue while others keep the attempt running.
 async fn watch(cx: &TaskCx) -> Infallible {
     let journal = cx.journal();
     loop {

@@ -44,7 +44,8 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
     has_known_steps(cx) || cx.is_child() || cx.undoes_step()
 }
 
-/// Returns the error for a panic outside of steps. Code that has run without a stored outcome must not repeat each minute.
+/// Returns the error for a panic outside of steps. Code that has run without a stored outcome must not repeat each
+/// minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
     let journal = cx.begun_journal();
     match (journal.and_then(Journal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {

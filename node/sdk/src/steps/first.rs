@@ -118,7 +118,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
         let winner = record.winner.unwrap_or(name);
         let Some(place) = sources.iter().position(|source| *source == winner) else {
             let (wait, winner, rerun) = (quoted(&turn.name), quoted(&winner), turn.rerun());
-            let why = format!("the wait {wait} has ended with {winner}; deploy code that names it, or use {rerun}");
+            let why = format!("the wait {wait} was won by {winner}; deploy code that waits for it, or use {rerun}");
             return turn.pause(&why).await;
         };
         let error = match arms.swap_remove(place)(turn, &value) {
@@ -135,7 +135,7 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
 
     fn into_future(self) -> Self::IntoFuture {
         let names: Vec<String> = self.sources.iter().map(|source| quoted(source)).collect();
-        let missing = TaskError::fatal(format!("the signal {} has not come", names.join(" or ")));
+        let missing = TaskError::fatal(format!("the signal {} did not arrive", names.join(" or ")));
         let received = self.timeout(SIGNAL_TIMEOUT);
         Box::pin(async move { received.await.and_then(|event| event.ok_or(missing)) })
     }

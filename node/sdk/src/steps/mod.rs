@@ -1,8 +1,8 @@
-//! Steps: the parts of a task that are stored once, so that a later attempt goes on where the last one has stopped.
+//! Steps: the parts of a task that are stored once, so that a later attempt continues where the last one has stopped.
 //!
-//! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that submit
-//! tasks. `turn` has the rules that they share, and `requests` the calls of clients. `driver` polls a handler, and
-//! `endings` decides what its error means. `handler::journal` keeps the state of an attempt.
+//! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that
+//! submit tasks. `turn` has the rules that they share, and `requests` the calls of clients. `driver` polls a handler,
+//! and `endings` decides what its error means. `handler::journal` keeps the state of an attempt.
 //!
 //! # Invariants
 //!

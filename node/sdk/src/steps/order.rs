@@ -12,8 +12,8 @@ pub(super) fn check(turn: &Turn<'_>, is_reordered: impl FnOnce() -> bool) {
     let warning = &turn.cx.journal().order_warning;
     if warning.get().is_none() && is_reordered() && warning.set(()).is_ok() {
         turn.cx.log(format!(
-            "warning: the value of the step {} is read in another order than it was stored; if later code depends on \
-             the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",
+            "warning: the value of the step {} is read in a different order than it was stored; if later code relies \
+             on the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",
             quoted(&turn.name)
         ));
     }

@@ -1,4 +1,4 @@
-//! Children and timers that run while their handler goes on.
+//! Children and timers that run while their handler continues.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

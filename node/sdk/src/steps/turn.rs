@@ -28,7 +28,7 @@ use crate::job_refusal::JobRefusal;
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::PAUSE;
 
-/// A step that is in progress. Its methods return only if the attempt may go on, and otherwise halt the handler.
+/// A step that is in progress. Its methods return only if the attempt may continue, and otherwise halt the handler.
 pub(super) struct Turn<'a> {
     pub(super) cx: &'a TaskCx,
     pub(super) name: String,
@@ -139,7 +139,7 @@ impl<'a> Turn<'a> {
                 result => return self.accept(result).await,
             };
             if pause == ROOM_PAUSE_MIN {
-                self.cx.log(format!("the step {} waits for room: {cause}", quoted(&self.name)));
+                self.cx.log(format!("the step {} waits for free space: {cause}", quoted(&self.name)));
             }
             tokio::time::sleep(pause).await;
             pause = ROOM_PAUSE_MAX.min(pause * 2);
@@ -237,7 +237,7 @@ impl<'a> Turn<'a> {
                 "an earlier attempt has submitted other children; deploy its code again, or use {}",
                 self.rerun()
             )),
-            Error::Quota(_) => pause(format!("{error}; free some room, or raise the limit with `tenure quota SIZE`")),
+            Error::Quota(_) => pause(format!("{error}; free some space, or raise the limit with `tenure quota SIZE`")),
             Error::Step(_) | Error::Job(_) | Error::Invalid(_) | Error::TooLarge { .. } | Error::Codec(_) => {
                 let why = format!("the step {} cannot be stored: {error}", quoted(&self.name));
                 TaskError::fatal(why).caused_by(fault).at(self.name_in_pause(self.kind))
@@ -256,13 +256,13 @@ impl<'a> Turn<'a> {
         if kind == StepKind::Signal { "" } else { &self.name }
     }
 
-    /// Halts a handler that has given up this step. It would go on without the outcome, unlike a later attempt.
+    /// Halts a handler that has given up this step. It would continue without the outcome, unlike a later attempt.
     fn abandon(&self, phase: Phase) {
         let (journal, name) = (self.cx.journal(), quoted(&self.name));
         if journal.open().is_overtaken(self.ticket) {
             let why = format!(
-                "the step {name} was dropped when another one had ended, and the next attempt may see another order; \
-                 use `first` for a race, and `join!` to go on after an error"
+                "the step {name} was dropped when another step finished, and the next attempt may see another order; \
+                 use `first` for a race, and `join!` to continue after an error"
             );
             let may_have_run = self.kind == StepKind::Run && phase == Phase::Active;
             let mistake = if may_have_run { interrupted(&self.name, why) } else { TaskError::mistake(why) };
@@ -318,7 +318,7 @@ pub(super) fn undo_task<H: TaskHandler<Input: Serialize>>(input: &H::Input) -> R
 }
 
 pub(super) fn lost_right() -> TaskError {
-    TaskError::retry("the attempt has lost its right to run")
+    TaskError::retry("the attempt was revoked and must stop")
 }
 
 /// Returns the name of a step for a message.

@@ -13,7 +13,7 @@
 //!   continues.
 //! * A task is not cancelled if its first step has detached it before the session ended.
 //! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not answer for
-//!   `TIMEOUT`. It does not begin if it has lost its right to run in the meantime.
+//!   `TIMEOUT`. It does not begin if it must stop in the meantime.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -32,8 +32,9 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat::report_keys;
 use crate::error::Error;
 
-/// Returns a prefix for the once keys of tasks that are attached to this session (`s42`). Every call returns another
-/// prefix. The cluster derives the option from such a key, and nodes before 0.8.0 refuse the HTTP field `attached_to`.
+/// Returns a prefix for the idempotency keys of tasks that are attached to this session (`s42`). Every call returns
+/// another prefix. The cluster derives the option from such a key, and nodes before 0.8.0 refuse the HTTP field
+/// `attached_to`.
 #[must_use]
 pub fn prefix(session: &str) -> String {
     attached_key(session, rand::random())
@@ -73,7 +74,7 @@ impl Attachments {
     }
 
     /// Runs the work of an attempt while the session is alive. If the session ends, this cancels the task, and thereby
-    /// the attempt. `cancelled` resolves when the attempt has lost its right to run.
+    /// the attempt. `cancelled` resolves when the attempt must stop.
     pub async fn run<T>(
         &self,
         (session, task): (SessionId, TaskId),

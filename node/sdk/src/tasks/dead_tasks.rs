@@ -1,4 +1,4 @@
-//! Dead tasks, which failed for good or were lost: search, replay, and removal of their records.
+//! Dead tasks, which failed permanently or were lost: search, replay, and removal of their records.
 //!
 //! # Invariants
 //!
@@ -139,7 +139,7 @@ impl Client {
     ) -> Result<Vec<Submitted>, Error> {
         let dead = describe_dead(self, tasks).await?;
         let replays = replay(self, dead, &Wanted { choice: ReplayChoice::Named, changes, from_step }).await?;
-        let left_out = |task: &TaskId| Error::Codec(format!("the cluster's answer contains no replay of {task}"));
+        let left_out = |task: &TaskId| Error::Codec(format!("the cluster's response contains no replay of {task}"));
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }
 
@@ -185,7 +185,7 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
     }
 }
 
-/// Returns those of these tasks that were not replayed. Children of steps are left out.
+/// Returns the given tasks that have not been replayed, except for the children of steps.
 async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
     let known = client.describe(&ids).await?;

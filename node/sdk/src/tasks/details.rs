@@ -19,7 +19,7 @@ pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<V
         Some(found) => found,
         None => Box::pin(compat::details::tasks(client, tasks, part)).await?,
     };
-    if found.is_empty() { Err(Error::Codec("the cluster's answer contains no task".into())) } else { Ok(found) }
+    if found.is_empty() { Err(Error::Codec("the cluster's response contains no task".into())) } else { Ok(found) }
 }
 
 /// Returns all of these tasks, in the same order.
@@ -57,7 +57,8 @@ pub async fn rows(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDe
     all(client, tasks, compat::details::part_of_rows(client).await?).await
 }
 
-/// Returns the kinds of the tasks that have a record. They never change, so this seldom needs a round trip to the master.
+/// Returns the kinds of the tasks that have a record. They never change, so this seldom needs a round trip to the
+/// master.
 pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, String>, Error> {
     let mut found = all(&client.clone().stale(), tasks, TaskPart::Brief).await?;
     if found.iter().any(Option::is_none) {

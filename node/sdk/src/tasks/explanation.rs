@@ -53,9 +53,9 @@ pub struct Facts {
     pub(crate) task: TaskView,
     /// `None` while a node of an earlier release is in the cluster.
     pub(crate) details: Option<TaskDetails>,
-    /// The kinds of task and the workers for which no attempts start.
+    /// The task types and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
-    /// The nodes that have a session. If the task waits, the outside workers follow.
+    /// The nodes that have a session. If the task waits, the external workers follow.
     pub(crate) nodes: Vec<WorkerView>,
     /// The answer to the question why it waits, if the cluster has given one.
     answer: Option<TaskWait>,
@@ -142,7 +142,7 @@ impl Facts {
             TaskState::Assigned { number, node, since, .. } => {
                 let (node, span) = (self.worker_name(*number, *node), self.now.since(*since));
                 let woken =
-                    if self.has_woken() { "; it goes on after a wait or a pause, which is no retry" } else { "" };
+                    if self.has_woken() { "; it resumed after a wait or a pause, which is not a retry" } else { "" };
                 let text = format!("attempt {number} has been running on {node} for {span:.1?}{woken}");
                 reasons.push(Reason { attempt: Some(*number), ..reason(ReasonCode::Running, text) });
             }
@@ -150,7 +150,7 @@ impl Facts {
             TaskState::Failed { message, .. } => {
                 let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
                 let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
-                let text = format!("it failed for good: {message}{}{hint}", self.no_retry());
+                let text = format!("it failed permanently: {message}{}{hint}", self.no_retry());
                 reasons.push(reason(ReasonCode::Failed, text));
             }
             TaskState::Cancelled { reason: why, .. } => {
@@ -281,7 +281,7 @@ impl Facts {
         }
         if reasons.is_empty() && self.held_by_job().is_none() {
             let names: Vec<String> = limits.iter().map(|limit| format!("`{}`", limit.name.escape_debug())).collect();
-            let text = format!("other tasks come first in the line for {}", names.join(", "));
+            let text = format!("other tasks are ahead of it in the queue for {}", names.join(", "));
             reasons.push(reason(ReasonCode::Limit, text));
         }
         reasons
@@ -359,7 +359,7 @@ impl Facts {
         })
     }
 
-    /// Returns the outside worker that got this attempt, if it has a name.
+    /// Returns the external worker that got this attempt, if it has a name.
     fn runner(&self, attempt: u32) -> Option<&Runner> {
         let (_, runner) = self.details.as_ref()?.runners.iter().find(|(number, _)| *number == attempt)?;
         (!runner.name.is_empty()).then_some(runner)
@@ -376,7 +376,7 @@ impl Facts {
         session.map(|view| view.ttl)
     }
 
-    /// Names the outside worker of an attempt, or else its node.
+    /// Names the external worker of an attempt, or else its node.
     fn worker_name(&self, attempt: u32, node: NodeId) -> String {
         self.runner(attempt).map_or_else(|| self.name(node), |runner| runner.name.clone())
     }

@@ -109,7 +109,7 @@ pub fn reason(task: &TaskDetails) -> Option<&'static str> {
 const HELD: &str = "held: it may have run before a restore or a recovery";
 
 /// The same for the undo task of a step.
-const HELD_UNDO: &str = "held: the task that it undoes may have gone on before a restore or a recovery";
+const HELD_UNDO: &str = "held: the task that it undoes may have continued before a restore or a recovery";
 
 /// The number of tasks in one command. A longer step would delay heartbeats.
 const DECIDED_AT_ONCE: usize = 256;

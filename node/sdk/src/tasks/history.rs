@@ -56,7 +56,7 @@ pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration)
     Ok(found)
 }
 
-/// Returns the kinds of those of these tasks that the history has.
+/// Returns the task types of the given tasks. Tasks that are not in the history are omitted.
 pub async fn kinds(client: &Client, mut tasks: BTreeSet<TaskId>) -> Result<BTreeMap<TaskId, String>, Error> {
     let mut kinds = BTreeMap::new();
     while let Some(id) = tasks.pop_last() {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::state::{self, TaskDefinition, TaskSpec};
 
 pub use self::failure::{Failure, informed};
-use crate::handler::exec::{self, Exec, Order};
+use crate::handler::exec::{self, Exec, ExecPayload};
 
 /// A failure hook: a task that the cluster submits once when a task, a run of a schedule or a job fails. To create a
 /// hook with more options, use [`Submit::into_hook`](super::submit::Submit::into_hook).
@@ -62,8 +62,8 @@ impl From<Hook> for state::Hook {
 
 /// Returns the task of a hook as answers show it.
 pub fn described(TaskDefinition { spec, options, .. }: &TaskDefinition) -> types::Hook {
-    let order = Order::of_task(&spec.kind, &spec.payload);
-    let command = order.map(|order| Schedule::command_line(order.command.iter().map(|word| &word.0)));
+    let exec = ExecPayload::of_task(&spec.kind, &spec.payload);
+    let command = exec.map(|exec| Schedule::command_line(exec.command.iter().map(|word| &word.0)));
     let mut hook = types::Hook::default();
     (hook.kind, hook.command, hook.needs) = (spec.kind.clone(), command, spec.needs.clone());
     hook.resources = options.resources.to_map();

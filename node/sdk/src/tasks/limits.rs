@@ -1,4 +1,4 @@
-//! Limits by name in the library: how many tasks run at once, and how many start in a time.
+//! Client methods for named limits, which bound the concurrency and the start rate of tasks.
 
 use protocol::state::{Limit, LimitOperation, LimitView, Operation, Query};
 

@@ -1,22 +1,22 @@
-//! Detects a once key that belongs to another kind of task, or to one that has ended without a result.
+//! Detects an idempotency key that belongs to another task type, or to one that has ended without a result.
 //!
-//! All kinds share their once keys, and a program may rely on that to start only one of several tasks. So such a
+//! All kinds share their idempotency keys, and a program may rely on that to start only one of several tasks. So such a
 //! submission succeeds and is not fresh. Only the request for its result fails.
 
 use protocol::TaskId;
 use protocol::state::{TaskDetails, TaskSpec, TaskStage};
 
-/// The once key and the kind of a submission.
+/// The idempotency key and the kind of a submission.
 #[derive(Clone, Debug)]
 pub struct KeyUse {
-    /// The once key.
+    /// The idempotency key.
     pub key: String,
     /// The submitted kind.
     pub kind: String,
 }
 
 impl KeyUse {
-    /// Returns `None` for a task without a once key.
+    /// Returns `None` for a task without an idempotency key.
     #[must_use]
     pub fn of(spec: &TaskSpec) -> Option<Self> {
         Some(Self { key: spec.once_key.clone()?, kind: spec.kind.clone() })
@@ -26,13 +26,14 @@ impl KeyUse {
     #[must_use]
     pub fn conflict(&self, task: TaskId, found: &str) -> Option<String> {
         let Self { key, kind } = self;
-        (kind != found)
-            .then(|| format!("the once key `{key}` belongs to {task} of the kind `{found}`, so `{kind}` does not run"))
+        (kind != found).then(|| {
+            format!("the idempotency key `{key}` belongs to {task} of the kind `{found}`, so `{kind}` does not run")
+        })
     }
 }
 
-/// Returns a message if a once key has led to a task that has ended without a result. A drawn key gets none, because it
-/// only repeats the request that has submitted the task.
+/// Returns a message if an idempotency key has led to a task that has ended without a result. A drawn key gets none,
+/// because it only repeats the request that has submitted the task.
 #[must_use]
 pub fn note_if_unsuccessful(earlier: &TaskDetails) -> Option<String> {
     earlier.definition.chosen_key()?;
@@ -48,5 +49,5 @@ pub fn note_if_unsuccessful(earlier: &TaskDetails) -> Option<String> {
         None if earlier.stage.is_dead() => format!("`tenure task replay {id}` runs it again"),
         None => format!("use another key, or free this one with `tenure task erase {id}`"),
     };
-    Some(format!("nothing was submitted: {id} has this once key, and {end}; {next}"))
+    Some(format!("nothing was submitted: {id} has this idempotency key, and {end}; {next}"))
 }

@@ -173,7 +173,7 @@ impl OutputReader {
             StoredAnswer::Unavailable(why) => {
                 Err(Error::OutputUnavailable(format!("the {stream} of {task} is missing: {why}")))
             }
-            StoredAnswer::Count(_) => Err(Error::Codec("the node's answer contains no output".into())),
+            StoredAnswer::Count(_) => Err(Error::Codec("the node's response contains no output".into())),
         }
     }
 }

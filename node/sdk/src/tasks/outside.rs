@@ -1,4 +1,4 @@
-//! Queries about outside workers, for the code of the node.
+//! Queries about external workers, for the code of the node.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
 
-/// Returns at most `limit` outside workers with greater ids than `after`. A cluster of version 3 knows none.
+/// Returns at most `limit` external workers with greater ids than `after`. A cluster of version 3 knows none.
 pub async fn page(client: &Client, after: NodeId, limit: u32) -> Result<OutsidePage, Error> {
     Ok(client.read_if_known(Query::OutsideWorkers { after, limit }).await?.unwrap_or_default())
 }
 
-/// Returns all outside workers.
+/// Returns all external workers.
 pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
     let (mut all, mut next) = (Vec::new(), Some(NodeId(0)));
     while let Some(after) = next {
@@ -25,7 +25,7 @@ pub async fn all(client: &Client) -> Result<Vec<OutsideView>, Error> {
     Ok(all)
 }
 
-/// Returns the resources that attempts hold, by the sessions of their nodes and outside workers.
+/// Returns the resources that attempts hold, by the sessions of their nodes and external workers.
 pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resources>, Error> {
     let mut used = BTreeMap::new();
     loop {
@@ -39,7 +39,7 @@ pub async fn used_resources(client: &Client) -> Result<BTreeMap<SessionId, Resou
     }
 }
 
-/// Returns the nodes and then the outside workers, each with its own offer. Adds the drained workers to `pauses`.
+/// Returns the nodes and then the external workers, each with its own offer. Adds the drained workers to `pauses`.
 pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec<WorkerView>, Error> {
     let workers = all(client).await?;
     let mut nodes = match client.read_if_known(Query::BareNodes).await? {
@@ -51,7 +51,7 @@ pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec
     Ok(nodes)
 }
 
-/// Returns the number of attempts of a node or of an outside worker.
+/// Returns the number of attempts of a node or of an external worker.
 pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
     if let Some(node) = client.nodes().await?.iter().find(|view| view.node == id) {
         return Ok(node.assigned);
@@ -60,7 +60,7 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
     Ok(found.filter(|view| view.worker.node == id).map_or(0, |view| view.worker.assigned))
 }
 
-/// Returns the outside workers of a task, by the numbers of their attempts.
+/// Returns the external workers of a task, by the numbers of their attempts.
 pub async fn runners(client: &Client, task: TaskId) -> Result<Vec<(u32, Runner)>, Error> {
     Ok(client.read_if_known(Query::Runners(task)).await?.unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Orders of an operator in the library: kinds of task that are paused or draining, and drained workers.
+//! Orders of an operator in the library: task types that are paused or draining, and drained workers.
 
 use std::time::Duration;
 

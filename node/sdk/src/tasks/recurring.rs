@@ -81,7 +81,9 @@ impl IntoFuture for Recurring {
 /// Refuses a task of a schedule with options that suit only one submission.
 pub fn check_repeatable(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> Result<(), Error> {
     if spec.once_key.is_some() || !plan.after.is_empty() || options.attached_to.is_some() {
-        return Err(Error::Invalid("the task of a schedule cannot have a once key, `after` or `attached_to`".into()));
+        return Err(Error::Invalid(
+            "the task of a schedule cannot have an idempotency key, `after` or `attached_to`".into(),
+        ));
     }
     Ok(())
 }

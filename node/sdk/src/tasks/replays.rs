@@ -69,7 +69,7 @@ async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Err
         request.answered = u32::try_from(results.len()).expect("a request has a limited number of tasks");
         let portion: Vec<Replayed> = client.write(Operation::Replay(request.clone().into())).await?.try_into()?;
         if portion.is_empty() {
-            return Err(Error::Codec("the cluster's answer contains no task".into()));
+            return Err(Error::Codec("the cluster's response contains no task".into()));
         }
         results.extend(portion);
     }
@@ -81,7 +81,8 @@ pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
     if let Replayed::Submitted(replay) | Replayed::Without(replay, _) = result { Some(replay) } else { None }
 }
 
-/// Returns the task that this one replays. Any client can name a task in a once key, so only an earlier one counts.
+/// Returns the task that this one replays. Any client can name a task in an idempotency key, so only an earlier one
+/// counts.
 pub(crate) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }

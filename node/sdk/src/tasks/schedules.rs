@@ -135,7 +135,7 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
     match client.order(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next }).await
     {
         Err(Error::Conflict { .. }) if edition.is_none() => {
-            Err(Error::Denied("the schedule names a kind or a limit outside the prefix of the token".into()))
+            Err(Error::Denied("the schedule names a task type or a limit outside the prefix of the token".into()))
         }
         Err(Error::Conflict { .. }) => Ok(false),
         answer => answer.map(|_| true),
@@ -160,14 +160,14 @@ pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
     Ok(client.read_if_known::<RunSurvey>(Query::ScheduleRuns { prefix: String::new() }).await?.unwrap_or_default())
 }
 
-/// Returns the next dates of a schedule, at most `count`, as milliseconds since 1970.
+/// Returns the next scheduled times of a schedule, at most `count`, as milliseconds since 1970.
 pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
     let after = |date: &UnixTime| schedule.schedule.timing.after(*date, cron::next);
     let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
     std::iter::successors(first, after).take(count).collect()
 }
 
-/// Returns the first date of a new schedule.
+/// Returns the first scheduled time of a new schedule.
 fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
     if let Timing::Cron { expression, zone } = timing {
         expression.parse::<Cron>().map_err(Error::Invalid)?;
@@ -176,10 +176,12 @@ fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
         })?;
     }
     let now = unix_time(SystemTime::now());
-    timing.after(now, cron::next).ok_or_else(|| Error::Invalid("the schedule has no date in the future".into()))
+    timing
+        .after(now, cron::next)
+        .ok_or_else(|| Error::Invalid("the schedule has no scheduled time in the future".into()))
 }
 
-/// Returns a time as the cluster counts dates. A time before 1970 becomes 1970.
+/// Converts a `SystemTime` into Unix time. A time before 1970 becomes 1970.
 pub fn unix_time(time: SystemTime) -> UnixTime {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     UnixTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -136,7 +136,7 @@ pub async fn find_by_origin(
     collect_pages(client, query, range, limit, timeout).await
 }
 
-/// Returns the task with this once key, if its record exists.
+/// Returns the task with this idempotency key, if its record exists.
 pub async fn find_by_key(client: &Client, key: &str) -> Result<Found, Error> {
     match client.read(Query::TaskWithKey(key.to_owned())).await? {
         Answer::Found { tasks, tenants, next } => Ok(Found { tasks, tenants, next }),
@@ -184,7 +184,7 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     if has_prefix(client) {
         return purge_found(client, purge, removed, filter, timeout.saturating_sub(begin.elapsed())).await;
     }
-    // Without an end, clients that go on submitting could keep this busy for ever.
+    // Without an end, clients that continue submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
     let before = purge.before.map_or(newest.next(), |before| before.min(newest.next()));
     let after = purge.after.unwrap_or_default();

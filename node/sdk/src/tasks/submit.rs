@@ -439,7 +439,7 @@ impl<T: 'static> IntoFuture for Submit<T> {
             let submitted = client.record(vec![task]).await?;
             let first = submitted
                 .first()
-                .ok_or_else(|| Error::Codec("the cluster's answer to the submission contains no task".into()))?;
+                .ok_or_else(|| Error::Codec("the cluster's response to the submission contains no task".into()))?;
             Ok(Handle {
                 client,
                 task: first.task,

@@ -1,4 +1,4 @@
-//! The search for work by its once key, in the records and in the history.
+//! The search for work by its idempotency key, in the records and in the history.
 
 use std::time::Duration;
 
@@ -76,7 +76,8 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     })
 }
 
-/// Returns true if an ended task needs no search of the history. Others may outlast the record of later work with the key.
+/// Returns true if an ended task needs no search of the history. Others may outlast the record of later work with the
+/// key.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     let has_key = task.definition.spec.once_key.as_deref() == Some(key);
     !task.definition.options.is_lingering && (has_key || task.stage == TaskStage::Done)

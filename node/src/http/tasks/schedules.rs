@@ -16,7 +16,7 @@ use jiff::tz::TimeZone;
 use protocol::UnixTime;
 use protocol::state::{self, ScheduleDefinition, ScheduleDetails, ScheduleRange, Timing};
 use sdk::client::{Client, ClientInternals as _};
-use sdk::handler::exec::Order;
+use sdk::handler::exec::ExecPayload;
 use sdk::tasks::recurring::check_repeatable;
 use sdk::tasks::schedules::{define, named, next_ticks, read, replace};
 
@@ -210,7 +210,7 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| in_words(date, &time_zone);
     let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
-    let order = task.and_then(|task| Order::of_task(&task.spec.kind, &task.spec.payload));
+    let order = task.and_then(|task| ExecPayload::of_task(&task.spec.kind, &task.spec.payload));
     let (seen_task, seen_order) = if sees_inputs() { (task, order.as_ref()) } else { (None, None) };
     Schedule {
         schema: Schema,

@@ -29,9 +29,9 @@ use crate::handler::task_logs::AttemptLog;
 pub(super) struct Group {
     pub(super) leader: Leader,
     pub(super) background: Background,
-    /// Its temporary folder lasts as long as the group.
+    /// Its temporary directory lasts as long as the group.
     pub(super) place: Place,
-    /// See [`Order::split_log`](super::Order::split_log).
+    /// See [`ExecPayload::split_log`](super::ExecPayload::split_log).
     pub(super) is_split: bool,
 }
 
@@ -81,7 +81,7 @@ impl Group {
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(Stream::Stdout), log_of(Stream::Stderr));
-        // A client that reads only the streams must learn of a missing folder, too.
+        // A client that reads only the streams must learn of a missing directory, too.
         let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
         let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);
         let stderr = written.stderr.read(note.as_bytes().chain(&mut outputs.stderr), &stderr_log, &self.leader);
@@ -184,7 +184,7 @@ impl Group {
             is_drained = self.drain(open) => is_drained,
             () = stop.then(|(_, grace)| sleep(grace)) => false,
         };
-        // The look comes before the signal, because a killed process may be gone at once.
+        // Check before sending the signal, because a killed process may disappear immediately.
         let has_killed = !is_finished && self.has_leftovers();
         let cut = Cut { filter_killed: !is_finished && self.awaits_filter(), ..*open.borrow() };
         if self.background != Background::Kept && self.leader.kill() {
@@ -193,7 +193,8 @@ impl Group {
         End { cut, has_killed, ..End::default() }
     }
 
-    /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have finished.
+    /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have
+    /// finished.
     async fn drain(&self, open: &Open) -> bool {
         let mut linger = Linger::default();
         while timeout(Linger::STEP, self.finished(open)).await.is_err() {
@@ -333,7 +334,7 @@ pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>
 /// Pause between two checks of a group that was told to end.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Pause between two checks of a group that goes on after its command.
+/// Pause between two checks of a group that continues after its command.
 const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
 
 /// Pause between two checks of the processes for which an attempt keeps its resources.

@@ -26,7 +26,7 @@ use super::meter::Meter;
 use super::runner::Runner;
 use super::variables::Variables;
 use super::written::Written;
-use super::{Order, STEP_KEY, WORKER_NODES, waiting};
+use super::{ExecPayload, STEP_KEY, WORKER_NODES, waiting};
 use crate::handler::effects::Effects;
 use crate::handler::outputs::OutputStore;
 use crate::handler::slot::Slot;
@@ -41,8 +41,8 @@ pub struct ExecHandler {
     /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
     /// that runs the command.
     http: Option<OsString>,
-    /// The data folder of the node, which also has the [`Files`] of commands. `None` if the node keeps no data; the files
-    /// are then in the system's folder for temporary files.
+    /// The data directory of the node, which also has the [`Files`] of commands. `None` if the node keeps no data; the
+    /// files are then in the system's directory for temporary files.
     data: Option<PathBuf>,
     /// The store for outputs that no result can hold. Without one, they are cut.
     store: Option<Arc<OutputStore>>,
@@ -64,6 +64,15 @@ impl ExecHandler {
         Ok(Self { runner: Arc::new(Runner::new(is_binary, data.clone())?), http, data, store: None })
     }
 
+    /// Sets the name by which the messages of commands refer to the node. An empty name is ignored.
+    #[must_use]
+    pub fn on_node(self, name: &str) -> Self {
+        if !name.is_empty() {
+            self.runner.node.get_or_init(|| api::escaping::line(name).to_string());
+        }
+        self
+    }
+
     /// Keeps large outputs in this store.
     #[must_use]
     pub fn storing_in(self, store: Arc<OutputStore>) -> Self {
@@ -77,7 +86,7 @@ impl ExecHandler {
         builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
         let folder = match self.data.as_ref().map(|data| data.join(spare::REPORTS)) {
             Some(folder) => builder.tempdir_in(&folder).or_else(|_| {
-                // This is the first command, or a cleaner of temporary files has removed the folder.
+                // This is the first command, or a cleaner of temporary files has removed the directory.
                 fs::create_dir_all(&folder).and_then(|()| builder.tempdir_in(&folder))
             })?,
             None => builder.tempdir()?,
@@ -92,9 +101,14 @@ impl ExecHandler {
     }
 
     /// Returns the command with its environment.
-    pub(super) fn command(&self, order: &Order, variables: Variables, files: &Files) -> Result<Command, TaskError> {
+    pub(super) fn command(
+        &self,
+        exec: &ExecPayload,
+        variables: Variables,
+        files: &Files,
+    ) -> Result<Command, TaskError> {
         let (program, args) =
-            order.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
+            exec.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
         let mut command = Command::new(&program.0, args.iter().map(|word| &word.0));
         // The service manager of the node takes reports only from the node. The others describe another attempt.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", STEP_KEY, WORKER_NODES] {
@@ -102,8 +116,8 @@ impl ExecHandler {
         }
         command
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
-            .set(order.env.iter().map(|(name, value)| (name, &value.0)));
-        variables.tell_resources(&mut command, order);
+            .set(exec.env.iter().map(|(name, value)| (name, &value.0)));
+        variables.tell_resources(&mut command, exec);
         command
             .set(variables.into_pairs())
             .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
@@ -115,28 +129,28 @@ impl ExecHandler {
 impl RawHandler for ExecHandler {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
-            let order: Order = crate::handler::task::decode(&payload).map_err(|error| {
+            let exec: ExecPayload = crate::handler::task::decode(&payload).map_err(|error| {
                 TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
             })?;
-            let input = order.stdin()?;
+            let input = exec.stdin()?;
             cx.need_time();
             let files = self.files()?;
-            let command = self.command(&order, Variables::at_node(cx).await, &files)?;
+            let command = self.command(&exec, Variables::at_node(cx).await, &files)?;
             let stop = async {
                 cx.cancelled().await;
                 cx.grace() / 5 * 4
             };
-            let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &order)).unwrap_or_default();
+            let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
             let (meter, has_resources) = (Meter::new(cx.resources()), !cx.resources().is_empty());
             let hold = has_resources.then(|| cx.hold_resources());
             let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, hold };
-            let work = self.runner.execute(order, command, io, stop);
+            let work = self.runner.execute(exec, command, io, stop);
             let end = tokio::select! {
                 end = reporting(work, &files, cx) => end?,
                 never = lend_slot(&files) => match never {},
             };
             let gathered = gather(&files.effects, cx.effects());
-            // Checked afterwards, because the files may give way while they are read.
+            // Checked afterwards, because the files may be evicted while they are read.
             files.check_intact()?;
             gathered?;
             Ok(end.printed.result)
@@ -152,7 +166,7 @@ impl Files {
             return Ok(());
         }
         Err(TaskError::retry(
-            "files in the folder of TENURE_EFFECTS were emptied or removed; the node does this to large files when \
+            "files in the directory of TENURE_EFFECTS were emptied or removed; the node does this to large files when \
              its disk is short of space, so keep them elsewhere",
         ))
     }
@@ -234,7 +248,8 @@ pub(super) fn written(path: &Path) -> io::Result<String> {
     String::from_utf8(api::parse::lines_of_file(&bytes).into_owned()).map_err(io::Error::other)
 }
 
-/// Opens the file that is at this path now. It need not be the original one, because commands replace files by renaming.
+/// Opens the file that is at this path now. It need not be the original one, because commands replace files by
+/// renaming.
 pub(super) fn open(path: &Path) -> io::Result<File> {
     // A command may have put a link or a pipe there. The link is not followed, and the pipe does not block.
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
@@ -404,7 +419,9 @@ mod tests {
         let missing = Exec { command: vec!["/no/such/program".into()], ..Exec::default() };
         assert!(run(&missing).await.unwrap_err().message().contains("cannot start `/no/such/program`"));
         let nowhere = Exec { folder: Some("/no/such/folder".into()), ..shell("true") };
-        assert!(run(&nowhere).await.unwrap_err().message().contains("the folder `/no/such/folder` cannot be used"));
+        let error = run(&nowhere).await.unwrap_err();
+        assert!(error.message().contains("the directory `/no/such/folder` cannot be used"));
+        assert!(error.message().contains("Tenure copies no files"));
         assert!(!run(&Exec::default()).await.unwrap_err().is_retryable());
         let handler = ExecHandler::new(false, None, None).unwrap();
         let error = handler.run(&cx(CancellationToken::new()), Bytes::from_static(b"[1]")).await.unwrap_err();

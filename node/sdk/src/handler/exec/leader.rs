@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another one.
+//! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another
+//!   one.
 //! * The janitor knows the session for the same time.
 //! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
 //! * If the command holds resources, it has a mark, and its inner sessions get all signals, too.

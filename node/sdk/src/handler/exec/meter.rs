@@ -120,12 +120,12 @@ struct Pacer {
     next: Mutex<Option<Instant>>,
     /// The usual time between two samples of a command.
     interval: Duration,
-    /// The pause after a sample, as a multiple of its processor time.
+    /// The pause after a sample, as a multiple of its CPU time.
     rest: u32,
 }
 
 impl Pacer {
-    /// Waits for a turn, and takes a sample on another thread. Returns its result and its processor time.
+    /// Waits for a turn, and takes a sample on another thread. Returns its result and its CPU time.
     async fn run(&self, sample: impl FnOnce() -> Meter + Send + 'static) -> Option<(Meter, Duration)> {
         let mut next = self.next.lock().await;
         if let Some(next) = *next {
@@ -143,7 +143,7 @@ impl Pacer {
     }
 }
 
-/// Returns the processor time that the calling thread has used.
+/// Returns the CPU time that the calling thread has used.
 fn thread_time() -> Duration {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
 }

@@ -28,7 +28,7 @@ mod group;
 mod handler;
 mod leader;
 mod meter;
-mod order;
+mod payload;
 mod place;
 mod program;
 mod report;
@@ -49,7 +49,7 @@ pub use cut::Cut;
 #[doc(hidden)]
 pub use handler::{EffectLine, ExecHandler};
 #[doc(hidden)]
-pub use order::Order;
+pub use payload::ExecPayload;
 #[doc(hidden)]
 pub use program::{Program, ProgramReports};
 pub use report::Report;

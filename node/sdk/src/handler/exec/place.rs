@@ -1,10 +1,11 @@
-//! The place of a command: the folder in which it starts, and its home folder.
+//! The place of a command: the directory in which it starts, and its home directory.
 //!
 //! # Invariants
 //!
-//! * A command has the data folder of its node as neither, unless its `folder` or `env` names it. A job that cleans up
-//!   `.` or `~` would remove the node's log.
-//! * The substitute for a folder is always a new, empty one. In any other, the same job would remove foreign files.
+//! * The node's data directory is never the working directory or the home directory of a command, unless the command's
+//!   `folder` or `env` names it. Otherwise a job that cleans up `.` or `~` would remove the node's log.
+//! * An unusable directory is always replaced by a new, empty directory. In an existing directory, the same job would
+//!   remove files that do not belong to it.
 
 use std::fs;
 use std::io;
@@ -14,66 +15,79 @@ use nix::unistd::{AccessFlags, access};
 use platform::Command;
 use tempfile::TempDir;
 
-use super::Order;
+use super::ExecPayload;
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
-/// The folders of a node that its commands must keep out of.
+/// The directories of a node that its commands must keep out of.
 #[derive(Debug, Default)]
 pub(super) struct Grounds {
-    /// The data folder, without symbolic links.
+    /// The data directory, without symbolic links.
     data: Option<PathBuf>,
-    /// True if the node itself runs in the data folder.
+    /// True if the node itself runs in the data directory.
     runs_in_data: bool,
-    /// True if the node's `HOME` is in the data folder.
+    /// True if the node's `HOME` is in the data directory.
     lives_in_data: bool,
+    /// The name of the node, for messages.
+    node: Option<String>,
 }
 
 /// The place of one command.
 #[derive(Debug, Default)]
 pub(super) struct Place {
-    /// The folder, or `None` for that of the node.
+    /// The working directory, or `None` for the node's working directory.
     folder: Option<PathBuf>,
-    /// The value of `HOME`, or `None` for that of the node.
+    /// The value of `HOME`, or `None` for the node's own value.
     home: Option<PathBuf>,
-    /// The empty folder that stands for others. It is removed when this is dropped.
+    /// The empty directory that replaces an unusable directory. It is removed when this is dropped.
     substitute: Option<TempDir>,
-    /// A line for the log of the attempt, if a folder of the order was replaced.
+    /// A line for the log of the attempt, if a directory of the payload was replaced.
     pub(super) note: Option<String>,
 }
 
 impl Grounds {
-    /// Returns the grounds of this process. The data folder must exist.
+    /// Returns the grounds of this process. The data directory must exist.
     pub(super) fn around(data: Option<&Path>) -> Self {
         let grounds = Self { data: data.and_then(|data| data.canonicalize().ok()), ..Self::default() };
         let lives_in_data = std::env::home_dir().is_some_and(|home| grounds.is_data(&home));
         Self { runs_in_data: grounds.is_data(Path::new(".")), lives_in_data, ..grounds }
     }
 
+    /// Sets the name by which messages refer to the node.
+    pub(super) fn on_node(self, node: Option<String>) -> Self {
+        Self { node, ..self }
+    }
+
     /// Chooses the place of a command.
-    pub(super) fn place(&self, order: &Order) -> Result<Place, TaskError> {
+    pub(super) fn place(&self, exec: &ExecPayload) -> Result<Place, TaskError> {
         let mut place = Place::default();
-        place.home = match &order.home {
+        place.home = match &exec.home {
             Some(home) => Some(self.if_usable(home, &mut place)?),
-            None if self.lives_in_data && !order.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
+            None if self.lives_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
             None => None,
         };
-        place.folder = match (&order.folder, &order.preferred_folder) {
+        place.folder = match (&exec.folder, &exec.preferred_folder) {
             (Some(Word(folder)), _) => Some(folder.into()),
             (None, Some(preferred)) => Some(self.if_usable(preferred, &mut place)?),
-            (None, None) if order.home.is_some() => place.home.clone(),
+            (None, None) if exec.home.is_some() => place.home.clone(),
             (None, None) if self.runs_in_data => Some(self.substitute(&mut place)?),
             (None, None) => None,
         };
         Ok(place)
     }
 
-    /// Returns a folder, or the substitute if a command cannot start there.
+    /// Returns a directory, or the substitute if a command cannot start there.
     fn if_usable(&self, Word(folder): &Word, place: &mut Place) -> Result<PathBuf, TaskError> {
         let folder = Path::new(folder);
-        let is_data = || self.is_data(folder).then(|| "it belongs to the data of the node".to_owned());
+        let is_data = || self.is_data(folder).then(|| "it is inside the node's data directory".to_owned());
         let Some(why) = obstacle(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
-        place.note = Some(format!("[tenure: an empty folder stands for `{}` on this node: {why}]\n", folder.display()));
+        let node = self.node.as_deref().unwrap_or("this node");
+        let problem = if is_missing(folder) {
+            format!("does not exist on {node}")
+        } else {
+            format!("cannot be used on {node}: {why}")
+        };
+        place.note = Some(format!("[tenure: `{}` {problem}; using an empty directory]\n", folder.display()));
         self.substitute(place)
     }
 
@@ -81,7 +95,7 @@ impl Grounds {
         let folder = match place.substitute.take() {
             Some(folder) => folder,
             None => self.empty_folder().map_err(|error| {
-                TaskError::retry(format!("cannot create a temporary folder in which the command could start: {error}"))
+                TaskError::retry(format!("cannot create a temporary working directory for the command: {error}"))
             })?,
         };
         Ok(place.substitute.insert(folder).path().to_owned())
@@ -92,7 +106,7 @@ impl Grounds {
         tempfile::Builder::new().prefix("tenure-command-").tempdir_in(parent.unwrap_or_else(|| "/tmp".into()))
     }
 
-    /// Returns true for the data folder, and for the folders in it.
+    /// Returns true for the data directory, and for the directories in it.
     fn is_data(&self, folder: &Path) -> bool {
         self.data.as_ref().is_some_and(|data| folder.canonicalize().is_ok_and(|folder| folder.starts_with(data)))
     }
@@ -102,25 +116,25 @@ impl Place {
     /// Lets a command start here.
     pub(super) fn apply(&self, command: &mut Command) {
         if let Some(folder) = &self.folder {
-            // Shells and other programs take the name of their folder from `PWD`, if it is one of its names.
+            // Shells and other programs take the name of their directory from `PWD`, if it is one of its names.
             command.set([("PWD", folder)]).folder = Some(folder.clone());
         }
         command.set(self.home.iter().map(|home| ("HOME", home)));
     }
 
-    /// Returns a warning if the command has run in the temporary folder, and has left a file there.
+    /// Returns a warning if the command has run in the temporary directory, and has left a file there.
     pub(super) async fn loss(&self) -> Option<String> {
         let temporary = self.substitute.as_ref()?.path();
         let folder = self.folder.clone().filter(|folder| folder == temporary)?;
         let first = tokio::task::spawn_blocking(move || fs::read_dir(folder).ok()?.next()?.ok()).await.ok()??;
         Some(format!(
-            "[tenure: the command ran in a temporary folder, so `{}` and all its other files there are deleted; \
-             use a folder that this node has]\n",
+            "[tenure: the command ran in a temporary directory, so `{}` and all its other files there are deleted; \
+             use a directory that exists on this node]\n",
             api::escaping::line(&first.file_name().to_string_lossy())
         ))
     }
 
-    /// Removes the temporary folder on another thread, because the command may have left many files in it.
+    /// Removes the temporary directory on another thread, because the command may have left many files in it.
     pub(super) async fn remove(self) {
         if let Some(folder) = self.substitute {
             let _ = tokio::task::spawn_blocking(move || drop(folder)).await;
@@ -128,13 +142,18 @@ impl Place {
     }
 }
 
-/// Returns the reason why no command can start in a folder, if there is one.
+/// Returns the reason why no command can start in a directory, if there is one.
 pub(super) fn obstacle(folder: &Path) -> Option<String> {
     match fs::metadata(folder) {
-        Ok(found) if !found.is_dir() => Some("it is not a folder".to_owned()),
+        Ok(found) if !found.is_dir() => Some("it is not a directory".to_owned()),
         Ok(_) => access(folder, AccessFlags::X_OK).err().map(|error| error.desc().to_owned()),
         Err(error) => Some(error.to_string()),
     }
+}
+
+/// Returns true if nothing exists at this path.
+pub(super) fn is_missing(folder: &Path) -> bool {
+    matches!(folder.try_exists(), Ok(false))
 }
 
 #[cfg(test)]
@@ -160,20 +179,27 @@ mod tests {
     async fn a_command_that_leaves_files_in_a_temporary_folder_says_so() {
         let (folder, handler) = (tempfile::tempdir().unwrap(), ExecHandler::new(false, None, None).unwrap());
         for (name, script, is_lost) in [("missing", ": >a", true), ("missing", ":", false), (".", ": >a", false)] {
-            let order = json!({ "command": ["sh", "-c", script], "preferred_folder": folder.path().join(name) });
-            let output = handler.run(&cx(CancellationToken::new()), order.to_string().into()).await.unwrap();
+            let exec = json!({ "command": ["sh", "-c", script], "preferred_folder": folder.path().join(name) });
+            let output = handler.run(&cx(CancellationToken::new()), exec.to_string().into()).await.unwrap();
             let stderr = String::from_utf8(Report::parse(&output).unwrap().stderr).unwrap();
-            assert_eq!(stderr.contains("temporary folder, so `a`"), is_lost, "{name}, {script}: {stderr}");
+            assert_eq!(stderr.contains("temporary directory, so `a`"), is_lost, "{name}, {script}: {stderr}");
         }
+    }
+
+    #[test]
+    fn the_note_about_a_missing_directory_names_the_node() {
+        let exec = ExecPayload { preferred_folder: word(Path::new("/no/such/directory")), ..ExecPayload::default() };
+        let note = Grounds::default().on_node(Some("n2".into())).place(&exec).unwrap().note.unwrap();
+        assert_eq!(note, "[tenure: `/no/such/directory` does not exist on n2; using an empty directory]\n");
     }
 
     #[test]
     fn a_node_in_its_data_folder_starts_commands_elsewhere() {
         let data = tempfile::tempdir().unwrap();
         let grounds = Grounds { runs_in_data: true, lives_in_data: true, ..Grounds::around(Some(data.path())) };
-        let place = grounds.place(&Order::default()).unwrap();
+        let place = grounds.place(&ExecPayload::default()).unwrap();
         assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.home == place.folder, "{place:?}");
-        let named = grounds.place(&Order { folder: word(data.path()), ..Order::default() }).unwrap();
+        let named = grounds.place(&ExecPayload { folder: word(data.path()), ..ExecPayload::default() }).unwrap();
         assert_eq!(named.folder.as_deref(), Some(data.path()));
     }
 
@@ -184,12 +210,13 @@ mod tests {
         fs::create_dir_all(data.join("below")).and_then(|()| std::os::unix::fs::symlink(&data, &link)).unwrap();
         let grounds = Grounds::around(Some(&data));
         for wanted in [folder.path().join("missing"), data.join("below"), data, link] {
-            let place = grounds.place(&Order { home: word(&wanted), ..Order::default() }).unwrap();
+            let place = grounds.place(&ExecPayload { home: word(&wanted), ..ExecPayload::default() }).unwrap();
             assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.home == place.folder, "{place:?}");
-            let place = grounds.place(&Order { preferred_folder: word(&wanted), ..Order::default() }).unwrap();
+            let place =
+                grounds.place(&ExecPayload { preferred_folder: word(&wanted), ..ExecPayload::default() }).unwrap();
             assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.note.is_some(), "{place:?}");
         }
-        let place = grounds.place(&Order { home: word(folder.path()), ..Order::default() }).unwrap();
+        let place = grounds.place(&ExecPayload { home: word(folder.path()), ..ExecPayload::default() }).unwrap();
         assert_eq!([place.folder.as_deref(), place.home.as_deref()], [Some(folder.path()); 2]);
     }
 }

@@ -1,7 +1,7 @@
 //! A program that runs the attempts of an HTTP worker, for `tenure worker exec`.
 //!
-//! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it writes
-//! to stdout.
+//! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it
+//! writes to stdout.
 
 use std::ffi::OsString;
 use std::io;
@@ -18,7 +18,7 @@ use super::handler::{ExecHandler, Files};
 use super::meter::Meter;
 use super::variables::Variables;
 use super::written::Written;
-use super::{Order, WORKER_NODES};
+use super::{ExecPayload, WORKER_NODES};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
 use crate::handler::word::Word;
@@ -156,12 +156,12 @@ impl Program {
             ("TENURE_CHECKPOINT", checkpoint.into()),
         ];
         let env = env.into_iter().chain(self.authority.clone().map(|file| ("TENURE_CA", file.into())));
-        let order = Order {
+        let exec = ExecPayload {
             command: self.command.iter().cloned().map(Word).collect(),
             env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
-            ..Order::default()
+            ..ExecPayload::default()
         };
-        let command = self.handler.command(&order, Variables::outside(task), files)?;
+        let command = self.handler.command(&exec, Variables::outside(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let meter = Meter::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
         let io = Io {
@@ -172,10 +172,10 @@ impl Program {
             has_resources: !task.resources.is_empty(),
             hold: None,
         };
-        let end = self.handler.runner.execute(order, command, io, stop).await?;
+        let end = self.handler.runner.execute(exec, command, io, stop).await?;
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
             return Err(
-                TaskError::fatal(format!("the result is not whole: {}", end.cut)).with_output(end.printed.result)
+                TaskError::fatal(format!("the result is incomplete: {}", end.cut)).with_output(end.printed.result)
             );
         }
         // Many scripts leave a program behind that prints nothing, so this is no failure.

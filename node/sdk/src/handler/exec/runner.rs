@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::group::{self, Background, Cause, End, FOREVER, Group, Io, Stop};
 use super::leader::{Leader, Outputs};
-use super::place::{Grounds, obstacle};
-use super::{Order, Report};
+use super::place::{Grounds, is_missing, obstacle};
+use super::{ExecPayload, Report};
 use crate::handler::janitor::Janitor;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
@@ -37,9 +37,11 @@ pub(super) struct Runner {
     starts: Semaphore,
     /// True if this process is the binary, which has a janitor, and reports a missing program as a shell does.
     is_binary: bool,
-    /// The data folder of the node.
+    /// The data directory of the node.
     data: Option<PathBuf>,
-    /// Found with the first command, because the data folder exists by then.
+    /// The name of the node, for messages.
+    pub(super) node: OnceLock<String>,
+    /// Found with the first command, because the data directory exists by then.
     grounds: OnceLock<Grounds>,
     /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
     janitor: Mutex<Option<Arc<Janitor>>>,
@@ -63,7 +65,8 @@ impl Runner {
             .name("tenure-exec".into())
             .spawn(move || owned.block_on(std::future::pending::<()>()))?;
         let starts = Semaphore::new(STARTS_AT_ONCE);
-        Ok(Self { runtime, starts, is_binary, data, grounds: OnceLock::new(), janitor: Mutex::default() })
+        let (node, grounds) = (OnceLock::new(), OnceLock::new());
+        Ok(Self { runtime, starts, is_binary, data, node, grounds, janitor: Mutex::default() })
     }
 
     /// Runs a command and returns its end if it has succeeded. Otherwise, the error has the report as its output.
@@ -71,16 +74,16 @@ impl Runner {
     /// for that. If the future is dropped, the command is killed.
     pub(super) async fn execute(
         self: &Arc<Self>,
-        order: Order,
+        exec: ExecPayload,
         command: Command,
         io: Io,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<End, TaskError> {
-        let limit = if order.timeout_ms == 0 { FOREVER } else { Duration::from_millis(order.timeout_ms) };
+        let limit = if exec.timeout_ms == 0 { FOREVER } else { Duration::from_millis(exec.timeout_ms) };
         let (stopping, stopped) = oneshot::channel();
         let (has_hold, dropped) = (io.hold.is_some(), CancellationToken::new());
         let mut work =
-            self.runtime.spawn(self.clone().run(order, command, io, group::stop(limit, stopped), dropped.clone()));
+            self.runtime.spawn(self.clone().run(exec, command, io, group::stop(limit, stopped), dropped.clone()));
         let handle = work.abort_handle();
         let _kill = OnDrop(move || if has_hold { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
@@ -99,7 +102,7 @@ impl Runner {
 
     async fn run(
         self: Arc<Self>,
-        order: Order,
+        exec: ExecPayload,
         command: Command,
         mut io: Io,
         stop: impl Future<Output = Stop>,
@@ -109,9 +112,10 @@ impl Runner {
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
             biased;
-            started = self.start(order, command, io.has_resources, io.log.clone()) => started?,
+            started = self.start(exec, command, io.has_resources, io.log.clone()) => started?,
             (cause, _) = &mut stop => {
-                let stderr = b"[tenure: the command was still starting; its program or folder may be unreachable]\n".to_vec();
+                let stderr =
+                    b"[tenure: the command was still starting; its program or directory may be unreachable]\n".to_vec();
                 io.log.write_now(&stderr);
                 return Ok(End { cause, printed: Report { stderr, ..Report::default() }.into(), ..End::default() });
             }
@@ -122,7 +126,7 @@ impl Runner {
     /// Starts a command on another thread. If the future is dropped, the start is aborted.
     async fn start(
         self: &Arc<Self>,
-        order: Order,
+        exec: ExecPayload,
         command: Command,
         has_resources: bool,
         log: AttemptLog,
@@ -131,7 +135,7 @@ impl Runner {
         let (runner, abort) = (self.clone(), Abort::default());
         let handle = abort.clone();
         let _abort = OnDrop(move || handle.abort());
-        let mut start = self.runtime.spawn_blocking(move || runner.launch(&order, command, has_resources, &log, abort));
+        let mut start = self.runtime.spawn_blocking(move || runner.launch(&exec, command, has_resources, &log, abort));
         if let Ok(started) = timeout(SLOW_START, &mut start).await {
             return started?;
         }
@@ -142,31 +146,32 @@ impl Runner {
     /// Does all steps of a start that may block.
     fn launch(
         &self,
-        order: &Order,
+        exec: &ExecPayload,
         mut command: Command,
         has_resources: bool,
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<Started, TaskError> {
-        let place = self.grounds.get_or_init(|| Grounds::around(self.data.as_deref())).place(order)?;
+        let grounds = || Grounds::around(self.data.as_deref()).on_node(self.node.get().cloned());
+        let place = self.grounds.get_or_init(grounds).place(exec)?;
         place.apply(&mut command);
-        if !order.split_log {
+        if !exec.split_log {
             place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
         }
         let (leader, input, outputs) = Leader::start(command, has_resources, self.janitor(), abort)
-            .map_err(|error| self.refusal(order, &error, log))?;
-        let background = match (order.keep_background, has_resources) {
+            .map_err(|error| self.refusal(exec, &error, log))?;
+        let background = match (exec.keep_background, has_resources) {
             (false, _) => Background::Killed,
             (true, false) => Background::Kept,
             (true, true) => Background::Awaited,
         };
-        Ok((Group { leader, background, place, is_split: order.split_log }, (input, outputs)))
+        Ok((Group { leader, background, place, is_split: exec.split_log }, (input, outputs)))
     }
 
     /// Returns the failure of a command that could not be started.
-    fn refusal(&self, order: &Order, error: &io::Error, log: &AttemptLog) -> TaskError {
-        let program = order.command[0].0.to_string_lossy();
-        match (order.folder.as_ref().and_then(unusable), exit_code_of(error)) {
+    fn refusal(&self, exec: &ExecPayload, error: &io::Error, log: &AttemptLog) -> TaskError {
+        let program = exec.command[0].0.to_string_lossy();
+        match (exec.folder.as_ref().and_then(unusable), exit_code_of(error)) {
             (Some(error), _) => error,
             (None, exit_code @ Some(_)) if self.is_binary => {
                 let stderr = format!("{}: {error}\n", escaping::line(&program)).into_bytes();
@@ -221,11 +226,16 @@ fn exit_code_of(error: &io::Error) -> Option<i32> {
     }
 }
 
-/// Returns an error if this folder is the reason why a command could not be started. The system's own error is the
+/// Returns an error if this directory is the reason why a command could not be started. The system's own error is the
 /// same as for a missing program.
 fn unusable(Word(folder): &Word) -> Option<TaskError> {
     let why = obstacle(Path::new(folder))?;
-    Some(TaskError::retry(format!("the folder `{}` cannot be used on this node: {why}", folder.display())))
+    let hint = if is_missing(Path::new(folder)) {
+        "; Tenure copies no files, so the directory must be shared or exist on each node"
+    } else {
+        ""
+    };
+    Some(TaskError::retry(format!("the directory `{}` cannot be used on this node: {why}{hint}", folder.display())))
 }
 
 /// A function that is called when this value is dropped.

@@ -1,6 +1,6 @@
 //! The settings that make Java, Go, `sort` and the libraries for GPUs keep to the resources of an attempt.
 //!
-//! They depend on the environment of the worker, so a node does not send them to outside workers. The Python package
+//! They depend on the environment of the worker, so a node does not send them to external workers. The Python package
 //! has the same rules in `_processes/runtimes.py`.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,8 @@ fn tell_memory(command: &mut Command, bytes: u64) {
     let usable = bytes / 8 * 7;
     command.advised_memory = Some(usable);
     set_default(command, "GOMEMLIMIT", &usable.to_string());
-    // This option only caps the default. `-Xmx` would conflict with a larger `-Xms`, and `MaxRAM` leaves the heap a quarter.
+    // This option only caps the default. `-Xmx` would conflict with a larger `-Xms`, and `MaxRAM` leaves the heap a
+    // quarter.
     let heap = usable.saturating_sub(BESIDE_JAVA_HEAP).max(bytes / 2);
     set_default(command, "JAVA_TOOL_OPTIONS", &format!("-XX:ErgoHeapSizeLimit={heap}"));
 }

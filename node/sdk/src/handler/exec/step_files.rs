@@ -1,7 +1,7 @@
 //! The files of one run of `tenure step`: the marker of its name, and the effects of its command.
 //!
-//! The cluster does not learn that an attempt has read a stored step. So only a marker in the folder of the attempt shows
-//! that a later attempt uses a name twice. The marker is locked while the step runs, and has a length once it has
+//! The cluster does not learn that an attempt has read a stored step. So only a marker in the directory of the attempt
+//! shows that a later attempt uses a name twice. The marker is locked while the step runs, and has a length once it has
 //! finished. A step that fails or is killed leaves its name free.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -24,7 +24,7 @@ pub const STEP_PREFIX: &str = "TENURE_STEP_PREFIX";
 #[doc(hidden)]
 pub const STEP_KEY: &str = "TENURE_STEP_KEY";
 
-/// The variable with all nodes of an outside worker. Its attempts outlive the node that they began at.
+/// The variable with all nodes of an external worker. Its attempts outlive the node that they began at.
 #[doc(hidden)]
 pub const WORKER_NODES: &str = "TENURE_WORKER_NODES";
 
@@ -45,7 +45,7 @@ impl StepFiles {
     /// If the system refuses a file.
     #[doc(hidden)]
     pub fn claim(name: &str) -> io::Result<Option<Self>> {
-        // A process in a container, or one of another user, does not reach the folder of the attempt.
+        // A process in a container, or one of another user, does not reach the directory of the attempt.
         Self::beside(std::env::var_os(waiting::VARIABLE).map(PathBuf::from).filter(|path| path.exists()), name)
     }
 
@@ -104,7 +104,7 @@ fn marker(folder: &Path, name: &str) -> io::Result<Option<File>> {
     Ok(is_free.then_some(file))
 }
 
-/// The folder with a file for each name.
+/// The directory with a file for each name.
 const MARKERS: &str = ".steps";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The processor time and the memory that a command has used.
+//! The CPU time and the memory that a command has used.
 
 use std::time::Duration;
 

@@ -8,11 +8,11 @@ use api::types::{PolledTask, PreviousAttempt};
 use platform::Command;
 use serde_json::{Value, json};
 
-use super::{Order, STEP_PREFIX, runtimes};
+use super::{ExecPayload, STEP_PREFIX, runtimes};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::{allocation, gpus};
 
-/// The facts about an attempt that its command gets, at a node and at an outside worker alike.
+/// The facts about an attempt that its command gets, at a node and at an external worker alike.
 pub(super) struct Variables {
     task: String,
     attempt: String,
@@ -60,9 +60,8 @@ impl Variables {
 
     /// Tells a command its resources, except in variables that the task sets itself. A task cannot choose its GPUs,
     /// because other attempts may hold them.
-    pub(super) fn tell_resources(&self, command: &mut Command, order: &Order) {
-        command
-            .set(self.allocation.iter().filter(|&(name, _)| name == gpus::VARIABLE || !order.env.contains_key(name)));
+    pub(super) fn tell_resources(&self, command: &mut Command, exec: &ExecPayload) {
+        command.set(self.allocation.iter().filter(|&(name, _)| name == gpus::VARIABLE || !exec.env.contains_key(name)));
         runtimes::tell(command, &self.allocation);
     }
 

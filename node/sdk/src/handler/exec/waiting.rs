@@ -1,8 +1,8 @@
 //! How a command tells its worker that it waits for other tasks, so that it lends its slot.
 //!
 //! Each process that waits holds a shared lock on a file of the attempt. The system frees the lock when the process
-//! ends, so a process that is killed leaves no wait behind. It names the awaited task by a locked file in a folder beside
-//! that one.
+//! ends, so a process that is killed leaves no wait behind. It names the awaited task by a locked file in a directory
+//! beside that one.
 
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
@@ -68,8 +68,8 @@ pub(super) fn is_locked(path: &Path) -> bool {
     }
 }
 
-/// The folder with a file for each wait.
+/// The directory with a file for each wait.
 const MARKERS: &str = ".waits";
 
-/// The number of files in that folder that one look reads.
+/// The number of files in that directory that one look reads.
 const MARKERS_MAX: usize = 1_024;

@@ -8,7 +8,7 @@ use protocol::text::abridged;
 use protocol::wire::MAX_VALUE;
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
-use super::{Cut, Order, Report, Usage};
+use super::{Cut, ExecPayload, Report, Usage};
 use crate::client::ClientInternals as _;
 use crate::handler::outputs::{OutputFiles, OutputStore, Spool, Stream};
 use crate::handler::task_cx::TaskCx;
@@ -21,7 +21,7 @@ pub(super) struct Written {
     pub(super) stderr: Tail,
     /// True for a member of a job, whose result must be small.
     is_member: bool,
-    /// See [`Order::short_result`].
+    /// See [`ExecPayload::short_result`].
     has_short_result: bool,
 }
 
@@ -40,14 +40,14 @@ pub(super) struct Printed {
 impl Written {
     /// Prepares the output of an attempt on a node. Only a member of a job has so little room for stderr that it needs
     /// a file.
-    pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, order: &Order) -> Self {
+    pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, exec: &ExecPayload) -> Self {
         let node = cx.client().backend().host().map_or(NodeId(0), |host| host.node);
         let spool = |stream| Spool::new(store.clone(), node, cx.attempt(), stream);
         Self {
             stdout: Tail::new(Some(spool(Stream::Stdout))),
             stderr: Tail::new(cx.is_member.then(|| spool(Stream::Stderr))),
             is_member: cx.is_member,
-            has_short_result: order.short_result,
+            has_short_result: exec.short_result,
         }
     }
 

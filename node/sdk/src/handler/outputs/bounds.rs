@@ -1,15 +1,16 @@
 //! The bounds for copies and for failed logs.
 //!
-//! Each has a sum that ignores removals. Its shelf is counted only at the first use, and when the sum reaches the bound.
+//! Each bound keeps a running total that ignores removals. The files in its directory are counted only at the first
+//! use, and when the total reaches the bound.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use protocol::sorting::OrderBy as _;
 
-use super::shelves::{Shelf, Shelves};
+use super::dirs::{OutputDir, OutputDirs};
 
-/// The space of the copies. A full shelf refuses further ones.
+/// The space of the copies. A full directory refuses further ones.
 #[derive(Debug, Default)]
 pub(super) struct CopyBound {
     space: u64,
@@ -18,11 +19,11 @@ pub(super) struct CopyBound {
 }
 
 impl CopyBound {
-    /// Returns true if so many more bytes keep the shelf within `max` bytes.
-    pub(super) fn admits(&mut self, shelves: &Shelves, bytes: u64, max: u64) -> bool {
+    /// Returns true if so many more bytes keep the directory within `max` bytes.
+    pub(super) fn admits(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) -> bool {
         let (begin, fits) = (Instant::now(), |space: u64| space + space_of(bytes) <= max);
         if self.next_count.is_none_or(|next| next <= begin && !fits(self.space)) {
-            self.space = shelves.list(Shelf::Copies).map(|file| space_of(file.bytes)).sum();
+            self.space = dirs.list(OutputDir::Copies).map(|file| space_of(file.bytes)).sum();
             self.next_count = Some(begin + begin.elapsed() * COUNT_INTERVAL);
         }
         fits(self.space)
@@ -33,7 +34,7 @@ impl CopyBound {
     }
 }
 
-/// The space of the failed logs. A full shelf loses its oldest ones.
+/// The space of the failed logs. A full directory loses its oldest ones.
 #[derive(Debug, Default)]
 pub(super) struct LogBound {
     /// The bytes and the files. `None` before the first count.
@@ -48,16 +49,16 @@ impl LogBound {
         self.removed.is_some_and(|(when, youngest)| age >= youngest + when.elapsed())
     }
 
-    /// Makes room for a new log on a shelf of `max` bytes.
-    pub(super) fn add(&mut self, shelves: &Shelves, bytes: u64, max: u64) {
+    /// Makes room for a new log in an output directory of `max` bytes.
+    pub(super) fn add(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) {
         let known = self.sum.filter(|&(space, files)| space + space_of(bytes) <= max && files < LOGS_MAX);
-        let (space, files) = known.unwrap_or_else(|| self.trim(shelves, max.saturating_sub(space_of(bytes))));
+        let (space, files) = known.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(space_of(bytes))));
         self.sum = Some((space + space_of(bytes), files + 1));
     }
 
     /// Frees a 16th of the bounds, so that the next count is far away. Returns the bytes and the files that stay.
-    fn trim(&mut self, shelves: &Shelves, max: u64) -> (u64, u64) {
-        let (now, mut logs) = (Instant::now(), Vec::from_iter(shelves.list(Shelf::FailedLogs)));
+    fn trim(&mut self, dirs: &OutputDirs, max: u64) -> (u64, u64) {
+        let (now, mut logs) = (Instant::now(), Vec::from_iter(dirs.list(OutputDir::FailedLogs)));
         logs.order_by_key(|log| log.age);
         let mut space: u64 = logs.iter().map(|log| space_of(log.bytes)).sum();
         while (space > max - max / 16 || logs.len() as u64 > LOGS_MAX - LOGS_MAX / 16)

@@ -10,19 +10,19 @@
 //! * No file is written into the space that the log and the history need.
 
 mod bounds;
+mod dirs;
 mod inbox;
-mod shelves;
 mod spool;
 mod store;
 mod temporary;
 
 use actors::links::cluster::{FileId, FileRef};
 pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
+pub use dirs::{LocalFile, OutputDir};
 use protocol::text::{from_hex, hex};
 use protocol::{Attempt, NodeId, TaskId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-pub use shelves::{LocalFile, Shelf};
 pub(crate) use spool::Spool;
 pub use store::{OutputStore, log_part};
 

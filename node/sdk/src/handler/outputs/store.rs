@@ -15,8 +15,8 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use super::bounds::{CopyBound, LogBound};
+use super::dirs::{LocalFile, OutputDir, OutputDirs};
 use super::inbox::{Inbox, invalid};
-use super::shelves::{LocalFile, Shelf, Shelves};
 use super::{FILE_MAX, Stream, temporary};
 use crate::handler::task_logs::Part;
 use crate::mutex::lock;
@@ -25,49 +25,49 @@ use crate::mutex::lock;
 #[derive(Debug)]
 pub struct OutputStore {
     inbox: Mutex<Inbox>,
-    shelves: Shelves,
+    dirs: OutputDirs,
     copies: Mutex<CopyBound>,
     logs: Mutex<LogBound>,
     shortage: Notify,
 }
 
 impl OutputStore {
-    /// Returns the store of a node with this data folder, or of an ephemeral one. Touches no file.
+    /// Returns the store of a node with this data directory, or of an ephemeral one. Touches no file.
     #[must_use]
     pub fn new(data: Option<PathBuf>) -> Self {
-        let (inbox, shelves) = (Mutex::new(Inbox::new()), Shelves::new(data));
-        Self { inbox, shelves, copies: Mutex::default(), logs: Mutex::default(), shortage: Notify::new() }
+        let (inbox, dirs) = (Mutex::new(Inbox::new()), OutputDirs::new(data));
+        Self { inbox, dirs, copies: Mutex::default(), logs: Mutex::default(), shortage: Notify::new() }
     }
 
     /// On an ephemeral node, removes the files that killed ones have left on this machine.
     pub fn remove_abandoned(&self) {
-        if !self.shelves.is_lasting() {
+        if !self.dirs.is_lasting() {
             temporary::remove_abandoned();
         }
     }
 
     /// On an ephemeral node, removes all its files. The process may end before the last thread drops the store.
     pub fn remove_temporary(&self) {
-        self.shelves.remove_temporary();
+        self.dirs.remove_temporary();
     }
 
     /// Lists the files. Removes the remains of broken transfers, which no caller could find.
     pub fn list(&self) -> impl Iterator<Item = LocalFile> + Send + use<> {
-        self.shelves.clear_old_drafts();
+        self.dirs.clear_old_drafts();
         if let Ok(mut inbox) = self.inbox.try_lock() {
             inbox.expire();
         }
-        Shelf::ALL.map(|shelf| self.shelves.list(shelf)).into_iter().flatten()
+        OutputDir::ALL.map(|dir| self.dirs.list(dir)).into_iter().flatten()
     }
 
     /// Returns a file, if this node has it.
     pub fn find(&self, id: FileId) -> Option<LocalFile> {
-        self.shelves.find(id)
+        self.dirs.find(id)
     }
 
     /// Returns at most `max` bytes from this position on, and none at the end of the file.
     pub fn read(&self, id: FileId, offset: u64, max: usize) -> io::Result<Bytes> {
-        let (_, file) = self.shelves.open(id)?;
+        let (_, file) = self.dirs.open(id)?;
         let mut part = vec![0; file.metadata()?.len().saturating_sub(offset).min(max as u64) as usize];
         file.read_exact_at(&mut part, offset)?;
         Ok(part.into())
@@ -75,22 +75,22 @@ impl OutputStore {
 
     /// Reads a whole file, and returns its SHA-256.
     pub fn hash(&self, id: FileId) -> io::Result<[u8; 32]> {
-        let ((_, mut file), mut hash, mut buffer) = (self.shelves.open(id)?, Sha256::new(), vec![0; 64 << 10]);
+        let ((_, mut file), mut hash, mut buffer) = (self.dirs.open(id)?, Sha256::new(), vec![0; 64 << 10]);
         while let len @ 1.. = file.read(&mut buffer)? {
             hash.update(&buffer[..len]);
         }
         Ok(hash.finalize().into())
     }
 
-    /// Moves an output to another shelf. It keeps its age.
-    pub fn shelve(&self, id: FileId, shelf: Shelf) -> io::Result<()> {
+    /// Moves an output to another directory. It keeps its age.
+    pub fn move_to(&self, id: FileId, dir: OutputDir) -> io::Result<()> {
         let file = self.find(id).ok_or(io::ErrorKind::NotFound)?;
-        fs::rename(file.path, self.shelves.create(shelf)?.join(id.to_string()))
+        fs::rename(file.path, self.dirs.create(dir)?.join(id.to_string()))
     }
 
     /// Removes a file, if it exists.
     pub fn delete(&self, id: FileId) -> io::Result<()> {
-        Shelf::all_for(id).iter().try_for_each(|&shelf| match self.shelves.path(shelf, id).and_then(fs::remove_file) {
+        OutputDir::all_for(id).iter().try_for_each(|&dir| match self.dirs.path(dir, id).and_then(fs::remove_file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed,
         })
@@ -100,13 +100,13 @@ impl OutputStore {
     pub fn sync(&self, ids: &[FileId]) -> io::Result<()> {
         let mut used = Vec::new();
         for &id in ids {
-            let (shelf, file) = self.shelves.open(id)?;
-            if self.shelves.is_lasting() {
+            let (dir, file) = self.dirs.open(id)?;
+            if self.dirs.is_lasting() {
                 file.sync_data()?;
-                used.push(shelf);
+                used.push(dir);
             }
         }
-        Shelf::ALL.into_iter().filter(|shelf| used.contains(shelf)).try_for_each(|shelf| self.shelves.sync(shelf))
+        OutputDir::ALL.into_iter().filter(|dir| used.contains(dir)).try_for_each(|dir| self.dirs.sync(dir))
     }
 
     /// Stores the end of a failed attempt's log, without a sync. [`log_part`] decodes the file.
@@ -114,11 +114,11 @@ impl OutputStore {
         let content = [&tail.offset.to_le_bytes()[..], &tail.bytes[..]].concat();
         let id = FileId { attempt, kind: FileKind::Log };
         let file = FileRef { id, bytes: content.len() as u64, sha256: Sha256::digest(&content).into() };
-        let mut draft = self.shelves.draft(Shelf::FailedLogs)?;
+        let mut draft = self.dirs.draft(OutputDir::FailedLogs)?;
         self.check_room(file, 0, Intent::Pair)?;
         self.admit(file, Duration::ZERO, Intent::Pair)?;
         draft.write_all(&content)?;
-        draft.persist(self.shelves.path(Shelf::FailedLogs, id)?)?;
+        draft.persist(self.dirs.path(OutputDir::FailedLogs, id)?)?;
         Ok(file)
     }
 
@@ -156,14 +156,14 @@ impl OutputStore {
             // If this fails, the file goes with the record of its task.
             let _ = self.delete(FileId { attempt: Attempt { number, ..id.attempt }, ..id });
         }
-        let path = self.shelves.create(Shelf::Own)?.join(id.to_string());
+        let path = self.dirs.create(OutputDir::Own)?.join(id.to_string());
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
     }
 
     /// Returns an error unless the disk has room for so many more bytes of an own output. Stdout, whose loss fails the
     /// attempt, first waits for other outputs to become spare.
     pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
-        let (begin, root) = (Instant::now(), self.shelves.root()?);
+        let (begin, root) = (Instant::now(), self.dirs.root()?);
         while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
             self.shortage.notify_one();
             if stream == Stream::Stderr || begin.elapsed() >= ROOM_TIMEOUT {
@@ -195,10 +195,10 @@ impl OutputStore {
         if file.bytes > FILE_MAX {
             return Err(invalid(file.id, "is longer than any output"));
         }
-        let shelf = if file.id.kind == FileKind::Log { Shelf::FailedLogs } else { Shelf::Copies };
+        let dir = if file.id.kind == FileKind::Log { OutputDir::FailedLogs } else { OutputDir::Copies };
         let (asked, mut inbox) = (Instant::now(), lock(&self.inbox));
         inbox.await_turn(asked)?;
-        let draft = (offset == 0).then(|| self.shelves.draft(shelf)).transpose()?;
+        let draft = (offset == 0).then(|| self.dirs.draft(dir)).transpose()?;
         self.check_room(file, offset, intent).inspect_err(|_| inbox.abort(from, file.id))?;
         if let Some(draft) = draft {
             self.admit(file, age, intent)?;
@@ -206,7 +206,7 @@ impl OutputStore {
         }
         let Some(draft) = inbox.append(from, file, offset, part)? else { return Ok(false) };
         draft.as_file().set_modified(SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))?;
-        match draft.persist_noclobber(self.shelves.path(shelf, file.id)?).map_err(io::Error::from) {
+        match draft.persist_noclobber(self.dirs.path(dir, file.id)?).map_err(io::Error::from) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.has(file),
             named => named.map(|_| true),
         }
@@ -214,7 +214,7 @@ impl OutputStore {
 
     /// Returns an error unless the disk has room for a copy or a failed log, from this position on.
     fn check_room(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
-        let root = self.shelves.root()?;
+        let root = self.dirs.root()?;
         let (headroom, up_to) = match (file.id.kind, intent) {
             (FileKind::Log, _) => (0, Worth::Log),
             // The last copy of an output has the rights of an original.
@@ -224,16 +224,16 @@ impl OutputStore {
         full_unless(spare::make_room_if_enough(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
     }
 
-    /// Counts a new copy or failed log for the bound of its shelf. No bound refuses a node that leaves.
+    /// Counts a new copy or failed log for the bound of its directory. No bound refuses a node that leaves.
     fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
-        let size = spare::disk_size(&self.shelves.root()?).unwrap_or(u64::MAX);
+        let size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
             let mut logs = lock(&self.logs);
             full_unless(intent == Intent::Leave || !logs.is_too_old(age))?;
-            logs.add(&self.shelves, file.bytes, FAILED_LOGS_MAX.min(size / 10));
+            logs.add(&self.dirs, file.bytes, FAILED_LOGS_MAX.min(size / 10));
         } else {
             let mut copies = lock(&self.copies);
-            full_unless(intent == Intent::Leave || copies.admits(&self.shelves, file.bytes, size / 4))?;
+            full_unless(intent == Intent::Leave || copies.admits(&self.dirs, file.bytes, size / 4))?;
             copies.add(file.bytes);
         }
         Ok(())
@@ -255,7 +255,7 @@ fn full_unless(has_room: bool) -> io::Result<()> {
     if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
-/// Maximum space of the failed logs in bytes, but at most a tenth of the disk: they do not give way to outputs.
+/// Maximum space of the failed logs in bytes, but at most a tenth of the disk: they do not be evicted to outputs.
 const FAILED_LOGS_MAX: u64 = 1 << 30;
 
 /// Time for which a writer waits for room.

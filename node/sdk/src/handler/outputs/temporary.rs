@@ -1,6 +1,6 @@
-//! The folder for the files of a node without a data folder.
+//! The directory for the files of a node without a data directory.
 //!
-//! Machines may share the parent folder, and their locks may be local. So the name has the machine and the process.
+//! Machines may share the parent directory, and their locks may be local. So the name has the machine and the process.
 
 use std::fs::{self, DirEntry, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -14,7 +14,8 @@ use protocol::text::hex;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-/// A folder that is removed when this is dropped. If its process is killed, the machine's next ephemeral node removes it.
+/// A directory that is removed when this is dropped. If its process is killed, the machine's next ephemeral node
+/// removes it.
 #[derive(Debug)]
 pub(super) struct TemporaryFolder {
     folder: TempDir,
@@ -28,7 +29,7 @@ impl TemporaryFolder {
         let folder = Self::new_in(&parent).or_else(|error| Self::new_in(&fallback.ok_or(error)?))?;
         let path = folder.path().canonicalize()?;
         if matches!(platform::system().file_system(&path).as_deref(), Some("tmpfs" | "ramfs")) {
-            tracing::warn!("the outputs of tasks in {} take memory; set TMPDIR to a folder on a disk", path.display());
+            tracing::warn!("task outputs in {} are kept in memory; set TMPDIR to a directory on disk", path.display());
         }
         Ok(folder)
     }
@@ -47,7 +48,7 @@ impl TemporaryFolder {
         self.folder.path()
     }
 
-    /// Returns true if a cleaner has removed the folder. Another user may have taken its name since.
+    /// Returns true if a cleaner has removed the directory. Another user may have taken its name since.
     pub(super) fn is_removed(&self) -> bool {
         match fs::symlink_metadata(self.path()) {
             Ok(about) => about.uid() != self.owner,
@@ -56,7 +57,7 @@ impl TemporaryFolder {
     }
 }
 
-/// Removes the folders that killed nodes of this machine have left.
+/// Removes the directories that killed nodes of this machine have left.
 pub(super) fn remove_abandoned() {
     let (parent, fallback) = parents();
     [parent].iter().chain(&fallback).for_each(|parent| remove_abandoned_in(parent));
@@ -69,7 +70,7 @@ fn remove_abandoned_in(parent: &Path) {
     }
 }
 
-/// Returns the place for the folders, and its fallback. `/tmp` comes last, because it is often in memory.
+/// Returns the place for the directories, and its fallback. `/tmp` comes last, because it is often in memory.
 fn parents() -> (PathBuf, Option<PathBuf>) {
     match env::var_os("TMPDIR").filter(|parent| !parent.is_empty()) {
         Some(parent) => (parent.into(), None),
@@ -77,15 +78,15 @@ fn parents() -> (PathBuf, Option<PathBuf>) {
     }
 }
 
-/// Returns the beginning of the names of this machine's folders.
+/// Returns the beginning of the names of this machine's directories.
 fn machine_prefix() -> String {
     let mut hash = Sha256::new_with_prefix(platform::host_name().unwrap_or_default());
     hash.update(fs::read("/etc/machine-id").unwrap_or_default());
     format!("tenure-outputs-{}-", &hex(&hash.finalize())[..16])
 }
 
-/// Returns true for a folder of this machine and user whose process has ended. A process locks its folder before it
-/// fills it.
+/// Returns true for a directory of this machine and user whose process has ended. A process locks its directory before
+/// it fills it.
 fn is_abandoned(entry: &DirEntry, prefix: &str) -> bool {
     let name = entry.file_name();
     let pid = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')?.0.parse().ok());

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tempfile::TempDir;
 
 use super::bounds::{CopyBound, LogBound};
-use super::shelves::Shelves;
+use super::dirs::OutputDirs;
 use super::*;
 use crate::handler::task_logs::Part;
 
@@ -34,7 +34,7 @@ fn send(store: &OutputStore, file: FileRef, offset: u64, part: &str) -> Result<b
 }
 
 #[test]
-fn a_new_process_finds_the_file_of_the_last_attempt_on_any_shelf_and_no_foreign_one() {
+fn a_new_process_finds_the_file_of_the_last_attempt_in_any_directory_and_no_foreign_one() {
     let (data, store) = open();
     let [first, last] = [1, 2].map(|number| file(number, FileKind::Stdout, "text").id);
     for id in [first, last] {
@@ -43,9 +43,9 @@ fn a_new_process_finds_the_file_of_the_last_attempt_on_any_shelf_and_no_foreign_
     fs::write(data.path().join("outputs/t8-copy.stdout"), "").unwrap();
     let store = OutputStore::new(Some(data.path().to_owned()));
     assert_eq!(store.read(first, 0, 9).unwrap_err().kind(), ErrorKind::NotFound);
-    for shelf in [Shelf::Own, Shelf::Spare, Shelf::Copies] {
-        store.shelve(last, shelf).unwrap();
-        assert_eq!(Vec::from_iter(store.list().map(|file| (file.id, file.shelf))), [(last, shelf)]);
+    for dir in [OutputDir::Own, OutputDir::Spare, OutputDir::Copies] {
+        store.move_to(last, dir).unwrap();
+        assert_eq!(Vec::from_iter(store.list().map(|file| (file.id, file.dir))), [(last, dir)]);
         assert_eq!([1, 4, u64::MAX].map(|offset| store.read(last, offset, 2).unwrap()), ["ex", "", ""]);
     }
     store.delete(last).and_then(|()| store.delete(last)).unwrap();
@@ -63,7 +63,7 @@ fn a_copy_appears_whole_with_its_age_although_parts_are_repeated() {
     }
     assert_eq!(send(&store, file(1, FileKind::Stdout, "ABCDEF"), 0, "ABCDEF"), Err(ErrorKind::InvalidData));
     assert_eq!(store.read(copy.id, 0, 9).unwrap(), "abcdef");
-    assert!(store.find(copy.id).is_some_and(|found| found.shelf == Shelf::Copies && found.age > HOUR / 2));
+    assert!(store.find(copy.id).is_some_and(|found| found.dir == OutputDir::Copies && found.age > HOUR / 2));
 }
 
 #[test]
@@ -80,16 +80,16 @@ fn a_broken_transfer_leaves_no_file() {
 }
 
 #[test]
-fn a_full_shelf_refuses_copies_and_loses_its_oldest_logs() {
+fn a_full_directory_refuses_copies_and_loses_its_oldest_logs() {
     let (data, store) = open();
     for number in [2, 4, 1, 3] {
         for kind in [FileKind::Stdout, FileKind::Log] {
             assert_eq!(send(&store, file(number, kind, "a"), 0, "a"), Ok(true));
         }
     }
-    let (shelves, mut logs) = (Shelves::new(Some(data.path().to_owned())), LogBound::default());
-    assert_eq!([4, 5].map(|blocks| CopyBound::default().admits(&shelves, 1, blocks * 4096)), [false, true]);
-    logs.add(&shelves, 1, 4 * 4096);
+    let (dirs, mut logs) = (OutputDirs::new(Some(data.path().to_owned())), LogBound::default());
+    assert_eq!([4, 5].map(|blocks| CopyBound::default().admits(&dirs, 1, blocks * 4096)), [false, true]);
+    logs.add(&dirs, 1, 4 * 4096);
     let is_kept = |number| store.find(file(number, FileKind::Log, "a").id).is_some();
     assert_eq!([1, 2, 3, 4].map(is_kept), [true, true, false, false]);
     assert!(logs.is_too_old(HOUR * 4) && !logs.is_too_old(HOUR * 2));
@@ -111,8 +111,8 @@ fn a_failed_log_is_read_from_any_position() {
 
 #[test]
 fn a_removed_temporary_folder_is_created_again() {
-    let shelves = Shelves::new(None);
-    shelves.create(Shelf::Own).unwrap();
-    fs::remove_dir_all(shelves.root().unwrap()).unwrap();
-    assert!(shelves.create(Shelf::Own).unwrap().exists());
+    let dirs = OutputDirs::new(None);
+    dirs.create(OutputDir::Own).unwrap();
+    fs::remove_dir_all(dirs.root().unwrap()).unwrap();
+    assert!(dirs.create(OutputDir::Own).unwrap().exists());
 }

@@ -1,8 +1,8 @@
 //! The output of attempts while they run, for `tenure task logs`.
 //!
-//! A command writes to stdout and stderr, and a handler calls [`TaskCx::log`](crate::handler::task_cx::TaskCx::log). The node that runs the
-//! attempt stores both in their order of arrival. It keeps the output in files of its data folder, or in memory if it has
-//! no such folder. Other nodes read it over HTTP (`http::task_logs`).
+//! A command writes to stdout and stderr, and a handler calls [`TaskCx::log`](crate::handler::task_cx::TaskCx::log).
+//! The node that runs the attempt stores both in their order of arrival. It keeps the output in files of its data
+//! directory, or in memory if it has no such directory. Other nodes read it over HTTP (`http::task_logs`).
 //!
 //! # Invariants
 //!
@@ -11,9 +11,9 @@
 //! * A stream that is also kept apart has only its own bytes, each at its true position. A loss there is a gap.
 //! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
-//! * The files of tasks give way to the log ([`spare`]), also while no attempt writes.
-//! * Unless the disk is short of space, the data folder is read or changed only after the node has locked it, because the
-//!   table is opened at its first use.
+//! * The files of tasks be evicted to the log ([`spare`]), also while no attempt writes.
+//! * Unless the disk is short of space, the data directory is read or changed only after the node has locked it,
+//!   because the table is opened at its first use.
 
 mod table;
 
@@ -119,7 +119,8 @@ impl TaskLogs {
         AttemptLog { target: Some((self.clone(), source)), stream: None }
     }
 
-    /// Returns output from this position on, as soon as there is any, or the attempt has ended, or the wait has expired.
+    /// Returns output from this position on, as soon as there is any, or the attempt has ended, or the wait has
+    /// expired.
     pub async fn read(&self, attempt: Attempt, offset: u64, wait: Duration) -> Part {
         self.read_view(attempt, LogView::default(), offset, wait).await
     }
@@ -419,7 +420,8 @@ const PART_MAX: usize = 256 << 10;
 /// Interval between two looks at the free space of the disk.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Time for which a shortage costs neither failed logs nor the history. Another program may need the space only briefly.
+/// Time for which a shortage costs neither failed logs nor the history. Another program may need the space only
+/// briefly.
 const BRIEF: Duration = Duration::from_secs(3);
 
 /// Time for which a command waits until the disk takes its output.

@@ -1,7 +1,7 @@
 //! The stored output of the attempts of a node, within its limits.
 //!
-//! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a
-//! limit is exceeded, the oldest piece is removed as a whole. On a short disk, files vanish without notice to the table.
+//! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a limit is exceeded,
+//! the oldest piece is removed as a whole. On a short disk, files vanish without notice to the table.
 //!
 //! # Invariants
 //!
@@ -235,7 +235,7 @@ impl Table {
     /// Begins a new piece.
     fn begin(&mut self, log: LogId, start: u64) -> io::Result<()> {
         if let Some(folder) = &self.folder {
-            // The data folder itself must exist. If it was removed, the node stops.
+            // The data directory itself must exist. If it was removed, the node stops.
             match fs::create_dir(folder) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
@@ -313,7 +313,7 @@ fn write(open: &mut Option<(LogId, File)>, path: &Path, log: LogId, len: u64, by
     Ok(())
 }
 
-/// Returns the files of a folder, each with its time, log, start and length. A missing folder has none.
+/// Returns the files of a directory, each with its time, log, start and length. A missing directory has none.
 fn files(folder: &Path) -> Vec<(SystemTime, LogId, u64, u64)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
@@ -345,8 +345,8 @@ fn parsed(name: &str) -> Option<(LogId, u64)> {
 /// Maximum number of pieces of a node. It limits the files, because most commands print little.
 const PIECES_MAX: usize = 10_000;
 
-/// Number of bytes after which the system begins to write a file to the disk. If much waited in memory, the next commit of
-/// the log could wait for it.
+/// Number of bytes after which the system begins to write a file to the disk. If much waited in memory, the next commit
+/// of the log could wait for it.
 const FLUSH_EVERY: u64 = 4 << 20;
 
 #[cfg(test)]

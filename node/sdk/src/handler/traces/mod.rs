@@ -6,8 +6,8 @@
 //! | `attempt` | each node that runs the task | `submit` |
 //! | `result` | that node, from the end of the handler until the cluster has recorded its result | `attempt` |
 //!
-//! The span of the submission is an option of the task, so it is in the log and survives every failover. The spans go to the
-//! global tracer provider of the process.
+//! The span of the submission is an option of the task, so it is in the log and survives every failover. The spans go
+//! to the global tracer provider of the process.
 //!
 //! # Invariants
 //!

@@ -76,7 +76,7 @@ impl AttemptSpan {
         work.with_context(self.0.as_ref().map_or_else(Context::new, |(_, context)| context.clone()))
     }
 
-    /// Ends the span. There is no outcome if the attempt has lost its right to run.
+    /// Ends the span. There is no outcome if the attempt must stop.
     pub fn end(self, client: &Client, outcome: Option<&Outcome>) {
         let Some((id, context)) = self.0.filter(|(_, context)| context.span().is_recording()) else { return };
         match outcome {

@@ -24,7 +24,7 @@ pub(super) struct Upload<'a, T> {
     inputs: Inputs,
     /// Those that are encoded, but not sent.
     missing: VecDeque<TaskDefinition>,
-    /// True if each attempt gives them in another order. The once key of a child includes its position.
+    /// True if each attempt gives them in another order. The idempotency key of a child includes its position.
     pub(super) needs_sorting: bool,
     pub(super) undo: Option<Result<TaskDefinition, Error>>,
 }

@@ -4,7 +4,7 @@ use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{Requirements, Query, Resources, TaskState, WorkerView};
+use protocol::state::{Query, Requirements, Resources, TaskState, WorkerView};
 use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
 
 use super::{Facts, NAMED_MAX, reason};
@@ -45,7 +45,8 @@ pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String)
 }
 
 impl Facts {
-    /// Asks why the task waits. There is no answer if the cluster is too old, the master is silent, or the wait has ended.
+    /// Asks why the task waits. There is no answer if the cluster is too old, the master is silent, or the wait has
+    /// ended.
     pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {
         match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
             Ok(Some(mut waits)) => self.answer = waits.pop(),
@@ -93,7 +94,7 @@ impl Facts {
             reasons.extend(able.iter().map(|group| self.refusal(group, &able)));
             if !wait.earmarked.is_empty() {
                 let names = Vec::from_iter(wait.earmarked.iter().map(|&worker| self.name(worker))).join(", ");
-                reasons.push(reason(ReasonCode::NoSlot, format!("resources on {names} are earmarked for it")));
+                reasons.push(reason(ReasonCode::NoSlot, format!("resources on {names} are reserved for it")));
             }
         }
         reasons
@@ -110,7 +111,10 @@ impl Facts {
 
     fn need(&self) -> Requirements {
         let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
-        Requirements { resources: self.named_resources().rounded(), ..Requirements::new(self.task.kind.clone(), labels, false) }
+        Requirements {
+            resources: self.named_resources().rounded(),
+            ..Requirements::new(self.task.kind.clone(), labels, false)
+        }
     }
 
     fn named_resources(&self) -> Resources {
@@ -193,11 +197,13 @@ impl Facts {
                 )
             }
             Some(Unfit::DEPTH) if !asked.is_empty() => {
-                format!("the free slots on {names} are lent by waiting parents, which keep room for their children")
+                format!(
+                    "the free slots on {names} are lent by waiting parents, which reserve capacity for their children"
+                )
             }
             Some(Unfit::DEPTH) => format!(
-                "the free slots on {names} are lent by waiting parents; tasks of their depth get one only after it has \
-                 stayed idle"
+                "the free slots on {names} are lent by waiting parents; a task at the same depth as the parents gets \
+                 such a slot only after it has stayed idle"
             ),
             Some(Unfit::ISOLATION) => {
                 format!("the free slots on {names} are kept for a trial of {others}, under which a worker has died")
@@ -214,7 +220,10 @@ impl Facts {
         let only = if with_slots == 1 { " only" } else { "" };
         let next = ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
         let next = next.map(|time| format!("; the master decides again in {}", self.time_until(time)));
-        let running = blockers(ends(group)).pop().map(|task| format!(", such as that of {task}")).unwrap_or_default();
+        let running = blockers(ends(group))
+            .pop()
+            .map(|task| format!(", such as the one that {task} is using"))
+            .unwrap_or_default();
         let text = format!(
             "free slots are{only} on {}, where this task or others like it went wrong; it waits for another worker \
              or GPU{running}{}",
@@ -232,10 +241,11 @@ impl Facts {
                 ReasonCode::Isolated,
                 "a worker died while it ran, so it waits for a node on which nothing else has just begun",
             ),
-            (HoldCode::JOB_KEPT, _) => {
-                reason(ReasonCode::NoSlot, format!("its job keeps a place under its limit for {}", other_tasks([end])))
-            }
-            (HoldCode::JOB, _) => reason(ReasonCode::Limit, "its job lets no further task start"),
+            (HoldCode::JOB_KEPT, _) => reason(
+                ReasonCode::NoSlot,
+                format!("its job reserves a place under its concurrency limit for {}", other_tasks([end])),
+            ),
+            (HoldCode::JOB, _) => reason(ReasonCode::Limit, "its job does not allow any more tasks to start"),
             (HoldCode::PERMIT, _) => reason(ReasonCode::Limit, "it waits for the permits of its limits"),
             (HoldCode::NOT_DUE, Some(time)) => {
                 reason(ReasonCode::Later, format!("its next attempt starts in {}", self.time_until(time)))

@@ -96,7 +96,8 @@ impl Facts {
     pub(super) fn asleep(&self) -> Option<Reason> {
         let (step, id) = (self.awaited_step()?, self.task.id);
         let (name, word) = (step.name.escape_debug(), argument(&step.name));
-        let end = step.until.map_or_else(|| "at a date".to_owned(), |until| format!("in {}", self.time_until(until)));
+        let end =
+            step.until.map_or_else(|| "at a fixed time".to_owned(), |until| format!("in {}", self.time_until(until)));
         let (code, mut text) = match step.kind {
             StepKind::Signal if !step.of.is_empty() => {
                 let (sources, send) = (listed(&step.of), format!("`tenure task signal {id} NAME VALUE --queue`"));
@@ -147,8 +148,8 @@ impl Facts {
         };
         let cause = format!("it is {}: {}", paused_at(&pause.step), pause.why);
         let remedy = format!(
-            "no step is undone, and no retry is used: {next}; `tenure task resume {}` tries at once, and its options \
-             set a step, the input or the result",
+            "no step is undone, and no retry is used: {next}; `tenure task resume {}` tries immediately, and its \
+             options set a step, the input or the result",
             self.task.id
         );
         vec![reason(ReasonCode::Paused, cause), reason(ReasonCode::Paused, remedy)]

@@ -231,7 +231,7 @@ fn a_task_waits_for_its_limits() {
     limits.truncate(1);
     limits[0].taken = 4;
     facts.details.as_mut().unwrap().limit_wait = Some(LimitWait { limits, ..LimitWait::default() });
-    check(&facts, &[("limit", "other tasks come first in the line for `ceph`")]);
+    check(&facts, &[("limit", "other tasks are ahead of it in the queue for `ceph`")]);
     facts.details.as_mut().unwrap().job_limit = Some(2);
     check(&facts, &[("limit", "its job has reached its limit of 2 tasks at a time")]);
     facts.details.as_mut().unwrap().is_job_paused = true;
@@ -258,7 +258,7 @@ fn a_deadline_between_two_attempts_is_no_failure_of_an_attempt() {
     ];
     let state = TaskState::Failed { message: message(), output: "".into(), at: NOW };
     let facts = facts(state, Vec::new(), &[], history);
-    check(&facts, &[("failed", "it failed for good: its deadline has passed")]);
+    check(&facts, &[("failed", "it failed permanently: its deadline has passed")]);
     assert_eq!(said(&facts.explanation().repeats), [("failed", "attempt 1 failed on n1: no space")]);
 }
 
@@ -269,7 +269,7 @@ fn a_task_waits_for_a_node_where_it_has_not_failed() {
     (busy.count, busy.slots) = (3, 12);
     let mut facts = answered(vec![group(Unfit::DRAINED, 3), busy, avoided]);
     let text = "free slots are only on n1, where this task or others like it went wrong; it waits for another worker \
-                or GPU, such as that of t7; the master decides again in 12s";
+                or GPU, such as the one that t7 is using; the master decides again in 12s";
     check(&facts, &[("avoided", text), ("no-slot", "all 12 slots of n2 and 2 more are taken")]);
     facts.answer.as_mut().unwrap().workers.push(group(None, 3));
     check(&facts, &[("soon", "there are free slots on n3, so its next attempt starts soon")]);
@@ -280,7 +280,7 @@ fn an_avoided_gpu_is_named() {
     let mut avoided = group(Unfit::AVOIDED, 1);
     avoided.examples[0].gpus.push("GPU 2".into());
     let text = "free slots are only on GPU 2 of n1, where this task or others like it went wrong; it waits for another \
-                worker or GPU, such as that of t7";
+                worker or GPU, such as the one that t7 is using";
     check(&answered(vec![avoided]), &[("avoided", text)]);
 }
 
@@ -289,7 +289,7 @@ fn a_hold_of_the_master_counts_before_the_slots() {
     let suspect = "a worker died while it ran, so it waits for a node on which nothing else has just begun";
     for (hold, unfit, code, text) in [
         (HoldCode::SUSPECT, None, "isolated", suspect),
-        (HoldCode::JOB_KEPT, None, "no-slot", "its job keeps a place under its limit for another task"),
+        (HoldCode::JOB_KEPT, None, "no-slot", "its job reserves a place under its concurrency limit for another task"),
         (HoldCode::STARTING, Some(Unfit::SLOTS_TAKEN), "soon", "it has a worker, so its next attempt starts soon"),
         (serde_json::from_str::<HoldCode>("999").unwrap(), None, "later", "the cluster holds it back for now"),
     ] {
@@ -325,7 +325,7 @@ fn a_task_that_runs_or_has_ended_does_not_wait() {
     for (state, code, text) in [
         (running, "running", "attempt 2 has been running on n1 for 3.2s"),
         (TaskState::Done { output: "".into(), at }, "done", "it is done, and its result is recorded"),
-        (failed.clone(), "failed", "it failed for good: no such file"),
+        (failed.clone(), "failed", "it failed permanently: no such file"),
         (TaskState::Cancelled { reason: "no need".into(), at }, "cancelled", "a client cancelled it: no need"),
         (TaskState::Lost { at }, "lost", "its worker was lost, and it must not run twice; it may or may not have run"),
     ] {
@@ -468,7 +468,7 @@ fn a_pause_has_its_cause_and_its_remedy() {
     let later = TaskState::Pending { not_before: NOW + Duration::from_secs(42) };
     let mut facts = beside_free_slot(later, vec![assigned(1, 1)]);
     let remedy = "no step is undone, and no retry is used: it tries again in 42s; `tenure task \
-                  resume t42` tries at once, and its options set a step, the input or the result";
+                  resume t42` tries immediately, and its options set a step, the input or the result";
     for (step, cause) in [("pay", "it is paused at the step `pay`: no number"), ("", "it is paused: no number")] {
         let Suspension::Pause(pause) = Suspension::pause(step, "no number") else { panic!("it is a pause") };
         facts.details.as_mut().unwrap().pause = Some(Box::new(pause));
@@ -493,7 +493,7 @@ fn a_wake_is_no_retry() {
     check(&facts, &[("running", "attempt 2 has been running on n1 for 3.2s")]);
     facts.task.history.push(assigned(3, 1));
     facts.task.state = TaskState::Assigned { number: 3, fence, node, session, since: ClusterTime(56_800) };
-    let text = "attempt 3 has been running on n1 for 3.2s; it goes on after a wait or a pause, which is no retry";
+    let text = "attempt 3 has been running on n1 for 3.2s; it resumed after a wait or a pause, which is not a retry";
     check(&facts, &[("running", text)]);
 }
 

@@ -15,7 +15,7 @@ use protocol::text::plain;
 use serde::{Deserialize, Serialize};
 
 use crate::client::ClientInternals as _;
-use crate::handler::exec::{self, Order, Report};
+use crate::handler::exec::{self, ExecPayload, Report};
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -127,16 +127,16 @@ impl Failure {
     /// Returns the input for an attempt of a hook. A payload or a stdin that the user has given stays.
     fn into_input(self, kind: &str, payload: Bytes) -> Bytes {
         let json = |failure: &Self| serde_json::to_string(failure).expect("a failure is plain data");
-        let Some(mut order) = Order::of_task(kind, &payload) else {
+        let Some(mut exec) = ExecPayload::of_task(kind, &payload) else {
             // Clients that always send every field use `null` for an empty one.
             return if payload.is_empty() || payload == "null" { json(&self).into() } else { payload };
         };
-        order.env.extend(self.variables());
-        if order.stdin.is_none() && order.stdin_base64.is_none() {
-            order.stdin =
+        exec.env.extend(self.variables());
+        if exec.stdin.is_none() && exec.stdin_base64.is_none() {
+            exec.stdin =
                 Some(json(&Self { input: None, input_base64: None, output: None, stderr: None, ..self }) + "\n");
         }
-        serde_json::to_vec(&order).expect("words have a JSON form").into()
+        serde_json::to_vec(&exec).expect("words have a JSON form").into()
     }
 
     fn variables(&self) -> [(String, Word); 11] {
@@ -214,7 +214,7 @@ mod tests {
         let mut failure = Failure { input: Some("i".repeat(VARIABLE_MAX + 1)), ..Failure::default() };
         failure.add_output(&vec![0xff; 1 << 20]);
         let payload = failure.into_input(exec::KIND, Hook::command(["cat"]).0.spec.payload);
-        let Order { env, stdin, .. } = Order::of_task(exec::KIND, &payload).unwrap();
+        let ExecPayload { env, stdin, .. } = ExecPayload::of_task(exec::KIND, &payload).unwrap();
         assert_eq!((env["TENURE_FAILED_INPUT"].0.len(), env["TENURE_FAILED_OUTPUT"].0.len()), (0, VARIABLE_MAX));
         assert_eq!(serde_json::from_str::<Failure>(&stdin.unwrap()).unwrap(), Failure::default());
     }
@@ -241,11 +241,11 @@ mod tests {
     #[test]
     fn a_command_gets_any_error_as_data() {
         let Hook(TaskDefinition { spec, .. }) = Hook::command(["cat"]);
-        let order = Order::of_task(exec::KIND, &input(exec::KIND, spec.payload, &notice("a\0b\n$(c)"))).unwrap();
-        assert_eq!(order.command, [Word("cat".into())]);
-        assert_eq!(order.env["TENURE_FAILED_TEXT"].0, "schedule nightly failed: a b $(c)");
-        assert_eq!(order.env["TENURE_FAILED_ERROR"].0, "a b\n$(c)");
-        assert_eq!(serde_json::from_str::<Failure>(&order.stdin.unwrap()).unwrap().error, "a\0b\n$(c)");
+        let exec = ExecPayload::of_task(exec::KIND, &input(exec::KIND, spec.payload, &notice("a\0b\n$(c)"))).unwrap();
+        assert_eq!(exec.command, [Word("cat".into())]);
+        assert_eq!(exec.env["TENURE_FAILED_TEXT"].0, "schedule nightly failed: a b $(c)");
+        assert_eq!(exec.env["TENURE_FAILED_ERROR"].0, "a b\n$(c)");
+        assert_eq!(serde_json::from_str::<Failure>(&exec.stdin.unwrap()).unwrap().error, "a\0b\n$(c)");
     }
 
     #[test]

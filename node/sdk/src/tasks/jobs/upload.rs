@@ -11,7 +11,7 @@ use protocol::wire::MAX_VALUE;
 
 use super::{Job, JobOptions};
 use crate::error::Error;
-use crate::handler::exec::Order;
+use crate::handler::exec::ExecPayload;
 use crate::tasks::submit::{PART, Submit};
 use crate::tasks::summary::SUMMARY_MAX;
 
@@ -109,8 +109,8 @@ impl Job {
 /// Returns a task with its summary: the beginning of its command, or else of its input.
 pub fn member_of(task: TaskDefinition) -> JobTask {
     let input = &task.spec.payload;
-    let text = match Order::of_task(&task.spec.kind, input) {
-        Some(order) => Schedule::command_line(order.command.iter().map(|word| &word.0)),
+    let text = match ExecPayload::of_task(&task.spec.kind, input) {
+        Some(exec) => Schedule::command_line(exec.command.iter().map(|word| &word.0)),
         None => String::from_utf8_lossy(&input[..input.len().min(2 * SUMMARY_MAX)]).into_owned(),
     };
     JobTask::new(task, truncated(&text, SUMMARY_MAX))

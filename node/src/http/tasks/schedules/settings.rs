@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{ConfigureSchedule, NewTask, ScheduleSetting, ScheduleSettings};
 use protocol::state::{Delivery, Hook, ScheduleDefinition, TaskChanges, TaskDefinition, TaskSpec, Timing, When};
-use sdk::handler::exec::{self, Order};
+use sdk::handler::exec::{self, ExecPayload};
 use sdk::handler::word::Word;
 use serde::Deserialize;
 
@@ -110,7 +110,7 @@ impl Edit {
             });
             edit_variables(schedule, |all| all.extend(env.clone()));
         }
-        let order = Order::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
+        let order = ExecPayload::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
         if order.is_none() && (self.exec.is_some() || schedule.task.spec.kind == exec::KIND) {
             return Err(Diagnostic::new(
                 Code::Invalid,
@@ -193,8 +193,8 @@ fn edit_variables(schedule: &mut ScheduleDefinition, edit: impl Fn(&mut BTreeMap
 }
 
 /// Changes the input of a task, if it is a command.
-fn edit_order(task: &mut TaskDefinition, edit: impl FnOnce(&mut Order)) {
-    let Some(mut order) = Order::of_task(&task.spec.kind, &task.spec.payload) else { return };
+fn edit_order(task: &mut TaskDefinition, edit: impl FnOnce(&mut ExecPayload)) {
+    let Some(mut order) = ExecPayload::of_task(&task.spec.kind, &task.spec.payload) else { return };
     edit(&mut order);
     task.spec.payload = serde_json::to_vec(&order).expect("an order is plain data").into();
 }

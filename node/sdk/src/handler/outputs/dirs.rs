@@ -1,4 +1,4 @@
-//! The folders with the outputs and failed logs of a node. The names of the files are their only index.
+//! The directories with the outputs and failed logs of a node. The names of the files are their only index.
 
 use std::fs::{self, DirEntry, File};
 use std::io;
@@ -13,14 +13,14 @@ use tempfile::NamedTempFile;
 use super::temporary::TemporaryFolder;
 use crate::mutex::lock;
 
-/// A folder with files of tasks.
+/// One of the directories in which a node keeps the outputs and logs of tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shelf {
+pub enum OutputDir {
     /// The outputs of this node.
     Own,
     /// The outputs of other nodes.
     Copies,
-    /// The outputs that may give way.
+    /// The outputs that may be evicted.
     Spare,
     /// The ends of the logs of failed attempts, of any node.
     FailedLogs,
@@ -31,8 +31,8 @@ pub enum Shelf {
 pub struct LocalFile {
     /// Its name.
     pub id: FileId,
-    /// Its folder.
-    pub shelf: Shelf,
+    /// Its directory.
+    pub dir: OutputDir,
     /// Its length.
     pub bytes: u64,
     /// The time since its original was written.
@@ -41,64 +41,64 @@ pub struct LocalFile {
     pub path: PathBuf,
 }
 
-/// All shelves of a node. Each is created with its first file.
+/// All output directories of a node. Each is created with its first file.
 #[derive(Debug)]
-pub(super) struct Shelves {
+pub(super) struct OutputDirs {
     data: Option<PathBuf>,
-    /// The substitute for a data folder.
+    /// The substitute for a data directory.
     temporary: Mutex<Option<TemporaryFolder>>,
-    /// The shelves whose own names this process has made durable.
-    durable: Mutex<Vec<Shelf>>,
+    /// The output directories whose own names this process has made durable.
+    durable: Mutex<Vec<OutputDir>>,
     cleared: Once,
 }
 
-impl Shelves {
+impl OutputDirs {
     pub(super) fn new(data: Option<PathBuf>) -> Self {
         Self { data, temporary: Mutex::default(), durable: Mutex::default(), cleared: Once::new() }
     }
 
-    /// Returns the folder that has the shelves.
+    /// Returns the parent of the output directories.
     pub(super) fn root(&self) -> io::Result<PathBuf> {
         let temporary = || lock(&self.temporary).as_ref().map(|folder| folder.path().to_owned());
         self.data.clone().or_else(temporary).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    pub(super) fn path(&self, shelf: Shelf, id: FileId) -> io::Result<PathBuf> {
-        Ok(self.folder(shelf)?.join(id.to_string()))
+    pub(super) fn path(&self, dir: OutputDir, id: FileId) -> io::Result<PathBuf> {
+        Ok(self.folder(dir)?.join(id.to_string()))
     }
 
-    pub(super) fn list(&self, shelf: Shelf) -> impl Iterator<Item = LocalFile> + Send + use<> {
-        self.entries(shelf).filter_map(move |entry| {
-            let id = FileId::parse(entry.file_name().to_str()?).filter(|id| Shelf::all_for(*id).contains(&shelf))?;
-            LocalFile::at(entry.path(), shelf, id)
+    pub(super) fn list(&self, dir: OutputDir) -> impl Iterator<Item = LocalFile> + Send + use<> {
+        self.entries(dir).filter_map(move |entry| {
+            let id = FileId::parse(entry.file_name().to_str()?).filter(|id| OutputDir::all_for(*id).contains(&dir))?;
+            LocalFile::at(entry.path(), dir, id)
         })
     }
 
     pub(super) fn find(&self, id: FileId) -> Option<LocalFile> {
-        Shelf::all_for(id).iter().find_map(|&shelf| LocalFile::at(self.path(shelf, id).ok()?, shelf, id))
+        OutputDir::all_for(id).iter().find_map(|&dir| LocalFile::at(self.path(dir, id).ok()?, dir, id))
     }
 
-    /// Opens a file for reading, on any shelf.
-    pub(super) fn open(&self, id: FileId) -> io::Result<(Shelf, File)> {
-        for &shelf in Shelf::all_for(id) {
-            match File::open(self.path(shelf, id)?) {
+    /// Opens a file for reading, in any directory.
+    pub(super) fn open(&self, id: FileId) -> io::Result<(OutputDir, File)> {
+        for &dir in OutputDir::all_for(id) {
+            match File::open(self.path(dir, id)?) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                opened => return Ok((shelf, opened?)),
+                opened => return Ok((dir, opened?)),
             }
         }
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// Creates a shelf unless it exists, and returns its folder.
-    pub(super) fn create(&self, shelf: Shelf) -> io::Result<PathBuf> {
-        // A data folder is not created again. If it was removed, the node stops.
+    /// Creates an output directory unless it exists, and returns its path.
+    pub(super) fn create(&self, dir: OutputDir) -> io::Result<PathBuf> {
+        // A data directory is not created again. If it was removed, the node stops.
         if self.data.is_none() {
             let mut temporary = lock(&self.temporary);
             if temporary.as_ref().is_none_or(TemporaryFolder::is_removed) {
                 *temporary = Some(TemporaryFolder::new()?);
             }
         }
-        let folder = self.folder(shelf)?;
+        let folder = self.folder(dir)?;
         match fs::create_dir(&folder) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             _ => Ok(folder),
@@ -106,15 +106,15 @@ impl Shelves {
     }
 
     /// Creates a file that is not listed, and that is removed unless it gets a name.
-    pub(super) fn draft(&self, shelf: Shelf) -> io::Result<NamedTempFile> {
+    pub(super) fn draft(&self, dir: OutputDir) -> io::Result<NamedTempFile> {
         self.clear_old_drafts();
-        NamedTempFile::with_prefix_in(DRAFT_PREFIX, self.create(shelf)?)
+        NamedTempFile::with_prefix_in(DRAFT_PREFIX, self.create(dir)?)
     }
 
     /// Removes the drafts of earlier processes.
     pub(super) fn clear_old_drafts(&self) {
         self.cleared.call_once(|| {
-            let entries = self.entries(Shelf::Copies).chain(self.entries(Shelf::FailedLogs));
+            let entries = self.entries(OutputDir::Copies).chain(self.entries(OutputDir::FailedLogs));
             for draft in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX)) {
                 let _ = fs::remove_file(draft.path());
             }
@@ -130,29 +130,30 @@ impl Shelves {
         self.data.is_some()
     }
 
-    /// Makes the names on a shelf durable.
-    pub(super) fn sync(&self, shelf: Shelf) -> io::Result<()> {
-        File::open(self.folder(shelf)?)?.sync_all()?;
-        if !lock(&self.durable).contains(&shelf) {
+    /// Makes the names in an output directory durable.
+    pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
+        File::open(self.folder(dir)?)?.sync_all()?;
+        if !lock(&self.durable).contains(&dir) {
             File::open(self.root()?)?.sync_all()?;
-            lock(&self.durable).push(shelf);
+            lock(&self.durable).push(dir);
         }
         Ok(())
     }
 
-    fn entries(&self, shelf: Shelf) -> impl Iterator<Item = DirEntry> + Send + use<> {
-        self.folder(shelf).and_then(fs::read_dir).into_iter().flatten().flatten()
+    fn entries(&self, dir: OutputDir) -> impl Iterator<Item = DirEntry> + Send + use<> {
+        self.folder(dir).and_then(fs::read_dir).into_iter().flatten().flatten()
     }
 
-    fn folder(&self, shelf: Shelf) -> io::Result<PathBuf> {
-        Ok(self.root()?.join(shelf.worth().folder()))
+    fn folder(&self, dir: OutputDir) -> io::Result<PathBuf> {
+        Ok(self.root()?.join(dir.worth().folder()))
     }
 }
 
-impl Shelf {
+impl OutputDir {
     pub(super) const ALL: [Self; 4] = [Self::Own, Self::Copies, Self::Spare, Self::FailedLogs];
 
-    /// Returns the shelves on which a file can be. A search in this order also finds one that becomes spare meanwhile.
+    /// Returns the directories that can contain a file. A search in this order also finds a file that is moved to
+    /// `Spare` during the search.
     pub(super) fn all_for(id: FileId) -> &'static [Self] {
         if id.kind == FileKind::Log { &[Self::FailedLogs] } else { &[Self::Own, Self::Copies, Self::Spare] }
     }
@@ -168,8 +169,8 @@ impl Shelf {
 }
 
 impl LocalFile {
-    fn at(path: PathBuf, shelf: Shelf, id: FileId) -> Option<Self> {
+    fn at(path: PathBuf, dir: OutputDir, id: FileId) -> Option<Self> {
         let about = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
-        Some(Self { id, shelf, bytes: about.len(), age: about.modified().ok()?.elapsed().unwrap_or_default(), path })
+        Some(Self { id, dir, bytes: about.len(), age: about.modified().ok()?.elapsed().unwrap_or_default(), path })
     }
 }

@@ -15,7 +15,7 @@ use crate::handler::word::Word;
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Order {
+pub struct ExecPayload {
     /// The program and its arguments.
     pub command: Vec<Word>,
     /// The input of the program, as text.
@@ -24,7 +24,7 @@ pub struct Order {
     /// The input of the program, as base64.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_base64: Option<String>,
-    /// The folder in which the program runs. The attempt fails on a node that lacks it.
+    /// The directory in which the program runs. The attempt fails on a node that lacks it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub folder: Option<Word>,
     /// Additional environment variables.
@@ -33,13 +33,14 @@ pub struct Order {
     /// Time limit in milliseconds, or zero.
     #[serde(default)]
     pub timeout_ms: u64,
-    /// The folder in which the program runs on the nodes that have it.
+    /// The directory in which the program runs on the nodes that have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preferred_folder: Option<Word>,
-    /// The value of `HOME` on the nodes that have this folder. The program runs there, unless another folder is named.
+    /// The value of `HOME` on the nodes that have this directory. The program runs there, unless another directory is
+    /// named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<Word>,
-    /// True if the processes that the program leaves behind go on, as under cron.
+    /// True if the processes that the program leaves behind continue, as under cron.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub keep_background: bool,
     /// The name of the crontab that the command was imported from. It is empty for a crontab without a name.
@@ -53,7 +54,7 @@ pub struct Order {
     pub split_log: bool,
 }
 
-impl Order {
+impl ExecPayload {
     /// Returns the command of a task, if it is a valid `exec` task.
     #[must_use]
     pub fn of_task(kind: &str, payload: &[u8]) -> Option<Self> {
