@@ -1,4 +1,4 @@
-"""The claim of a right, and its wait in line. The wait consists of short reads, so it continues at any node."""
+"""Claims for locks and elections. A wait in the queue consists of short reads, so it can continue at any node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from .sessions import Guard, Session
 def acquire(
     http: Transport, open_session: Callable[[], Session], path: str, claim: Mapping[str, Any], wait: float
 ) -> Guard:
-    """Claim a right until it is granted, for at most ``wait`` seconds."""
+    """Claim a lock or a leadership for at most ``wait`` seconds. The guard's session is valid when this returns."""
     end = time.monotonic() + wait
     while True:
         # The last claim does not join the line. Its refusal names the holders.
@@ -26,10 +26,15 @@ def acquire(
                 session = undo.enter_context(open_session())
                 view = http.send("POST", path, {**claim, "session": session.id, "stay": stays}).json()
                 view = _after_wait(http, session, path, view, end)
-                if view.get("fence") is not None and (session.valid_for or not stays):
+                is_granted = view.get("fence") is not None
+                # Cluster time stands still during an outage, so a grant can arrive after the session has expired here.
+                if is_granted and session.valid_for:
                     guard = Guard(http, session, path, view)
                     undo.pop_all()
                     return guard
+                if is_granted and not stays:
+                    message = f"session {session.id} expired before the response to its claim arrived"
+                    raise Lost(message, code="lost", hint="try again, or increase `wait` or `ttl`")
                 # Only a session that has expired without contact is replaced, not one that was ended on purpose.
                 if not stays or not session._is_open() or (view.get("state") != "waiting" and session.valid_for):
                     raise Lost(f"the claim of session {session.id} ended before it was granted", code="lost")
