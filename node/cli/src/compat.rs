@@ -14,10 +14,10 @@ use api::types::{
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::state::compat::attached_to;
 use protocol::version::Version;
-use sdk::handler::exec::Order;
+use sdk::handler::exec::ExecPayload;
 use sdk::tasks::attached;
 
-/// The later fields of an [`Order`] that all workers of a cluster accept.
+/// The later fields of an [`ExecPayload`] that all workers of a cluster accept.
 pub(crate) struct KnownFields {
     /// See [`knows_places`].
     pub(crate) places: bool,
@@ -36,7 +36,8 @@ impl KnownFields {
     }
 }
 
-/// Returns true if all nodes know the fields of an [`Order`] for home folders, preferred folders and the background.
+/// Returns true if all nodes know the fields of an [`ExecPayload`] for home directories, preferred directories and
+/// background processes.
 pub(crate) async fn knows_places(cluster: &Cluster) -> Result<bool, Diagnostic> {
     Ok(KnownFields::of(cluster).await?.places)
 }
@@ -47,8 +48,8 @@ pub(crate) async fn lists_relations(cluster: &Cluster) -> Result<bool, Diagnosti
 }
 
 /// Returns a command without the fields that nodes before cluster version 5 refuse.
-pub(crate) fn for_older_nodes(order: &Order) -> Order {
-    let mut order = Order { keep_background: false, crontab: None, ..order.clone() };
+pub(crate) fn for_older_nodes(order: &ExecPayload) -> ExecPayload {
+    let mut order = ExecPayload { keep_background: false, crontab: None, ..order.clone() };
     order.folder = order.home.take();
     order.env.extend(order.folder.clone().map(|home| ("HOME".to_owned(), home)));
     order
@@ -85,7 +86,7 @@ pub(crate) async fn note_if_dead(cluster: &Cluster, recorded: &Recorded) -> Opti
         None => format!("`tenure task replay {id}` runs it again"),
     };
     matches!(state, TaskState::Failed | TaskState::Lost)
-        .then(|| format!("nothing was submitted: {id} has this once key, and is dead; {next}"))
+        .then(|| format!("nothing was submitted: {id} has this idempotency key, and is dead; {next}"))
 }
 
 /// Sends a result. A node before release 0.8.0 refuses a warning, so it gets the result without it.
