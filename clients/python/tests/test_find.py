@@ -77,7 +77,7 @@ class Find(unittest.TestCase):
                 assert connect.call_args.kwargs["context"].text == "new"
 
     def test_a_refused_certificate_has_its_own_hint(self) -> None:
-        for code, words in ((10, "compare the clock"), (20, "secret of the cluster was replaced")):
+        for code, words in ((10, "compare this machine's clock"), (20, "secret of the cluster was replaced")):
             error = ssl.SSLCertVerificationError()
             error.verify_code = code
             refusal = mock.patch("http.client.HTTPConnection.connect", side_effect=error)

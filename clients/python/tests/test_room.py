@@ -31,7 +31,7 @@ class Room(RealCluster):
         with self.assertLogs("tenure") as logs:
             results = executor.map("tenure.echo", texts, timeout=120)
             self.until(lambda: logs.output)
-        self.assertIn("waiting for room", logs.output[0])
+        self.assertIn("waiting for free space", logs.output[0])
         self.client.kv.delete("0")
         self.until(lambda: refused)
         is_upgraded = True

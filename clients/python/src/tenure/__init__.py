@@ -1,4 +1,4 @@
-"""Client and workers for Tenure, a cluster that runs tasks and provides locks and a key-value store."""
+"""Client and workers for Tenure, a fault-tolerant coordination service and task queue."""
 
 from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry

@@ -7,13 +7,29 @@ import sys
 
 from ._worker import command
 
+DESCRIPTION = """\
+Run the @tenure.task functions of the given modules, until SIGTERM or Ctrl-C.
+
+examples:
+  python -m tenure worker jobs.py --processes auto    one process per CPU core
+  python -m tenure worker shop.tasks --slots 100      100 concurrent I/O-bound tasks
+
+The worker connects to the nodes in TENURE_NODES, to the current `tenure context`,
+or to `tenure dev` on this machine."""
+
 
 def main(words: list[str] | None = None) -> int:
     """Run the command line, and return its exit code."""
-    parser = argparse.ArgumentParser(prog="python -m tenure", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tenure", description="Run Python functions as Tenure tasks.")
     verbs = parser.add_subparsers(dest="verb", required=True)
-    worker = verbs.add_parser("worker", help="run the functions of modules that are marked with @tenure.task")
-    worker.add_argument("modules", nargs="+", metavar="MODULE", help="name of a module, or path of its file")
+    worker = verbs.add_parser(
+        "worker",
+        help="run the @tenure.task functions of the given modules",
+        usage="%(prog)s [options] MODULE [MODULE ...]",
+        description=DESCRIPTION,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    worker.add_argument("modules", nargs="+", metavar="MODULE", help="a module name or a file path")
     command.add_options(worker)
     args = parser.parse_args(words)
     return command.run(args.modules, vars(args))

@@ -288,7 +288,7 @@ class Sender:
         now = time.monotonic()
         if now >= max(begin + PAUSE_MAX, self._warn_at):
             self._warn_at = now + WARNINGS_EVERY
-            logging.getLogger("tenure").warning("waiting for room: %s", refusal)
+            logging.getLogger("tenure").warning("waiting for free space in the cluster: %s", refusal)
         self._send_acknowledgements()
         self._refused = deque(self._acknowledge(list(self._refused)), REFUSED_MAX)
         time.sleep(min(max(now - begin, GATHERING), PAUSE_MAX))

@@ -1,4 +1,4 @@
-"""Durable actors, which nodes with Rust code host. Messages, replies and states are plain JSON data."""
+"""Durable actors, which are written in Rust and run on nodes. Messages, replies and states are plain JSON data."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from .errors import ActorFailed, Invalid, NotFound
 
 
 class Actor:
-    """The durable actor with one kind and key. A message takes effect once, even if it was sent to several nodes."""
+    """A durable actor, identified by its actor type (``kind``) and its key.
+
+    A message takes effect only once, even if the client had to send it to several nodes.
+    """
 
     def __init__(self, http: Transport, kind: str, key: str) -> None:
         self._http = http
@@ -32,12 +35,15 @@ class Actor:
         keep: float | timedelta | None = None,
         timeout: float | timedelta | None = None,
     ) -> Any:
-        """Send a message and return the reply. Raises :class:`ActorFailed` if the turn has failed.
+        """Send a message and return the reply. Raises :class:`ActorFailed` if the actor fails to handle it.
 
-        A second message with the same key ``once`` is not handled, and gets the answer of the first one. The key stays
-        for the time ``keep``, by default an hour. ``timeout`` is that of the client by default. After an error with
-        ``maybe_applied``, the actor may still handle the message. The key of another method raises :class:`Invalid`.
-        A failure of the handler frees the key, so that a repetition is handled. A rejection does not.
+        ``once`` is an idempotency key: a second message with the same key is not handled, and receives the response to
+        the first message. The key is retained for the period ``keep``, one hour by default. Reusing a key with another
+        method raises :class:`Invalid`. If the handler fails, the key is freed, so a repeated message is handled. If the
+        handler rejects the message, the key stays in use.
+
+        ``timeout`` defaults to the client's timeout. After an error whose ``maybe_applied`` is true, the actor may
+        still handle the message.
         """
         answer = self._deliver("call", message, once, keep, timeout)
         if answer["outcome"] == "replied":
@@ -53,16 +59,16 @@ class Actor:
         keep: float | timedelta | None = None,
         timeout: float | timedelta | None = None,
     ) -> str:
-        """Store a message in the mailbox and return its id. The arguments are those of :meth:`call`.
+        """Add a message to the mailbox and return its id. The arguments are the same as for :meth:`call`.
 
-        A message that fails for good becomes a dead letter.
+        A message that fails permanently becomes a dead letter.
         """
         return str(self._deliver("send", message, once, keep, timeout)["id"])
 
     def state(self, default: Any = None, *, version: int | None = None) -> Any:
-        """Return the stored state, or ``default`` if there is none. This needs no host.
+        """Return the stored state, or ``default`` if there is none. No node needs to host the actor.
 
-        With ``version``, raises :class:`ActorFailed` if code with another version has written the state.
+        If you pass ``version``, raises :class:`ActorFailed` if the state was written by another version of the code.
         """
         view = self._http.send("GET", self._path).json()
         if version is not None and view.get("version") not in (None, version):
@@ -98,7 +104,7 @@ class Actor:
         if once is not None:
             keep_ms = max(keep_ms, millis(KEEP if keep is None else keep))
         elif keep is not None:
-            raise Invalid("`keep` can only be used with a once key", code="usage", hint="give `once`, too")
+            raise Invalid("`keep` requires an idempotency key", code="usage", hint="give `once`, too")
         new = {"message": message, "once": uuid.uuid4().hex if once is None else once, "keep_ms": keep_ms}
         # The cluster stores and limits this very text, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
@@ -110,34 +116,34 @@ class Actor:
 
 
 class Actors:
-    """The lists of the actors of a cluster, and their dead letters."""
+    """Lists a cluster's actors, and manages their dead letters."""
 
     def __init__(self, http: Transport) -> None:
         self._http = http
 
     def kinds(self) -> Iterator[ActorKind]:
-        """Yield the kinds that have hosts or stored data, in the order of their names."""
+        """Yield the actor types that have hosts or stored data, sorted by name."""
         return (record(ActorKind, row) for row in self._http.rows("/v1/actors", "kinds"))
 
     def list(self, kind: str) -> Iterator[ActorRow]:
-        """Yield the actors of a kind that have a state, messages or timers, in the order of their keys."""
+        """Yield the actors of this type that have a state, messages or timers, sorted by key."""
         return (record(ActorRow, row) for row in self._http.rows(f"/v1/actors/{_part('kind', kind)}", "actors"))
 
     def singletons(self) -> Iterator[Singleton]:
-        """Yield the singletons in the order of their names. Only Rust code can send them messages."""
+        """Yield the singletons, sorted by name. Only Rust code can send messages to them."""
         return (record(Singleton, row) for row in self._http.rows("/v1/singletons", "singletons"))
 
     def dead_letters(self, kind: str) -> Iterator[DeadLetter]:
-        """Yield the dead letters of a kind, oldest first."""
+        """Yield the dead letters of this actor type, oldest first."""
         rows = self._http.rows(f"/v1/dead-letters/{_part('kind', kind)}", "dead_letters")
         return (record(DeadLetter, {**row, **row["failure"]}) for row in rows)
 
     def retry_dead(self, kind: str, ids: str | Iterable[str]) -> int:
-        """Append dead letters to their mailboxes again, unless these are full. Returns their number."""
+        """Put dead letters back into their mailboxes, unless the mailboxes are full. Returns how many were moved."""
         return self._change_dead("retry", kind, ids)
 
     def remove_dead(self, kind: str, ids: str | Iterable[str]) -> int:
-        """Remove dead letters, and return their number."""
+        """Remove dead letters, and return how many were removed."""
         return self._change_dead("remove", kind, ids)
 
     def _change_dead(self, verb: str, kind: str, ids: str | Iterable[str]) -> int:
@@ -163,14 +169,14 @@ class ActorView:
     #: The time until each timer fires.
     timers: Mapping[str, timedelta]
     shard: int
-    #: The node that hosts the actor, and its fence.
+    #: The node that hosts the actor, and its fencing token.
     node: str | None
     fence: int | None
 
 
 @dataclass(frozen=True)
 class ActorKind:
-    """A kind of actor, with its numbers of hosts, stored states, waiting messages, timers and dead letters."""
+    """An actor type, with its counts of hosts, stored states, waiting messages, timers and dead letters."""
 
     kind: str
     hosts: int
@@ -182,7 +188,7 @@ class ActorKind:
 
 @dataclass(frozen=True)
 class ActorRow:
-    """An actor in a list."""
+    """One actor in the result of :meth:`Actors.list`."""
 
     key: str
     #: The size of the state, and the revision of its last change. Both are zero if no state is stored.
@@ -194,10 +200,10 @@ class ActorRow:
 
 @dataclass(frozen=True)
 class Singleton:
-    """An actor that runs once in the cluster."""
+    """An actor that runs on one node of the cluster at a time."""
 
     name: str
-    #: The node that runs it, and its fence.
+    #: The node that runs the singleton, and its fencing token.
     node: str | None
     fence: int | None
     #: The number of nodes that offer to run it.
@@ -208,7 +214,7 @@ class Singleton:
 
 @dataclass(frozen=True)
 class DeadLetter:
-    """A message that was set aside, because it failed for good and had no caller to tell."""
+    """A message that was set aside because it failed permanently and no caller was waiting for the reply."""
 
     id: str
     key: str

@@ -38,9 +38,10 @@ T = TypeVar("T")
 
 
 class AsyncClient:
-    """The tasks, jobs, schedules and actors of a cluster, with the methods of :class:`tenure.Client` as coroutines.
+    """An asynchronous client for tasks, jobs, schedules and actors.
 
-    None of them blocks the event loop. ``await`` a :class:`tenure.Task` for its result.
+    It provides the methods of :class:`tenure.Client` as coroutines that do not block the event loop. To get the result
+    of a :class:`tenure.Task`, ``await`` the task.
     """
 
     def __init__(self, client: Client | None = None) -> None:
@@ -64,7 +65,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Close the client, unless it was given."""
+        """Close the underlying client, unless the caller supplied it."""
         if self._own_client:
             await self._call(self._client.close)
         self._pool.get().shutdown(wait=False)
@@ -179,7 +180,7 @@ class AsyncClient:
         await self._call(resume, step=step, value=value, rerun=rerun, input=input, restart=restart, result=result)
 
     async def skip(self, task: Task | str, name: str) -> None:
-        """End a wait of a task at once, as :meth:`tenure.Task.skip` does."""
+        """End a task's wait immediately, as :meth:`tenure.Task.skip` does."""
         await self._call(self._task(task).skip, name)
 
     async def steps(self, task: Task | str) -> list[Step]:
@@ -187,7 +188,7 @@ class AsyncClient:
         return await self._call(self._task(task).steps)
 
     async def cancel(self, task: Task | str, reason: str = "") -> None:
-        """Cancel a task. A task that has ended keeps its result, and this raises an error."""
+        """Cancel a task. If it has already finished, it keeps its result, and this method raises an error."""
         await self._call(self._task(task).cancel, reason)
 
     async def replay(
@@ -202,7 +203,7 @@ class AsyncClient:
         return await self._call(self._task(task).replay, from_step=from_step, resources=resources, **changes)
 
     async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
-        """Search the ended tasks, as :meth:`tenure.Client.history` does."""
+        """Search the history of finished tasks, as :meth:`tenure.Client.history` does."""
         return await self._call(self._client.history, limit=limit, **wanted)
 
     def stdout(self, task: Task | str, timeout: float | None = None) -> AsyncIterator[bytes]:
@@ -233,11 +234,11 @@ class AsyncClient:
         return AsyncJob(self, name)
 
     async def jobs(self) -> tuple[JobStatus, ...]:
-        """Return all jobs in the order of their names."""
+        """Return all jobs, sorted by name."""
         return await self._call(lambda: tuple(self._client.jobs()))
 
     def actor(self, kind: str, key: str) -> AsyncActor:
-        """Return the durable actor with this kind and key."""
+        """Return the durable actor with this actor type and key."""
         return AsyncActor(self._client.actor(kind, key), self._actor_pool)
 
     def _task(self, task: Task | str) -> Task:
@@ -269,7 +270,7 @@ class AsyncSchedules:
         self._schedules = client._client.schedules
 
     async def list(self) -> tuple[Schedule, ...]:
-        """Return all schedules in the order of their names."""
+        """Return all schedules, sorted by name."""
         return await self._call(lambda: tuple(self._schedules.list()))
 
     async def get(self, name: str) -> Schedule | None:
@@ -277,19 +278,19 @@ class AsyncSchedules:
         return await self._call(self._schedules.get, name)
 
     async def next(self, name: str, count: int = 5) -> tuple[datetime, ...]:
-        """Return the next dates of a schedule."""
+        """Return the next scheduled times."""
         return await self._call(self._schedules.next, name, count)
 
     async def run(self, name: str) -> Task:
-        """Submit the task of a schedule at once."""
+        """Submit the schedule's task immediately."""
         return await self._call(self._schedules.run, name)
 
     async def pause(self, name: str) -> Schedule:
-        """Stop a schedule until it is resumed."""
+        """Pause a schedule until it is resumed."""
         return await self._call(self._schedules.pause, name)
 
     async def resume(self, name: str) -> Schedule:
-        """Let a paused schedule continue with its next date."""
+        """Resume a paused schedule from its next scheduled time."""
         return await self._call(self._schedules.resume, name)
 
     async def remove(self, name: str) -> bool:
@@ -300,7 +301,7 @@ class AsyncSchedules:
 class AsyncActor:
     """A durable actor, with the methods of :class:`tenure.Actor` as coroutines.
 
-    The message of a cancelled coroutine may still take effect.
+    If you cancel a coroutine, its message may still take effect.
     """
 
     def __init__(self, actor: Actor, pool: PerProcess[ThreadPoolExecutor]) -> None:

@@ -45,7 +45,7 @@ class SavesCheckpoints(Protocol):
 
 
 class Attempt(StepMethods):
-    """The attempt that a function runs in: see :func:`current`."""
+    """One execution of a task. A task function gets its attempt from :func:`current`."""
 
     def __init__(
         self,
@@ -70,30 +70,30 @@ class Attempt(StepMethods):
         self.task = task
         #: The id of the attempt, such as ``t42#1``.
         self.attempt = attempt
-        #: The kind of the task.
+        #: The task type.
         self.kind = kind
         #: The headers with which the task was submitted.
         self.headers: Mapping[str, str] = own_headers(headers or {})
         #: The id of the task that has submitted this one, if a task has.
         self.parent = parent
-        #: The planned time of the run, if a schedule has submitted the task.
+        #: The scheduled time of the run, if a schedule has submitted the task.
         self.planned_at = planned_at
-        #: The amounts that it may use, by name. ``memory`` is in bytes.
+        #: The resources that the attempt may use, by name. ``memory`` is in bytes.
         self.resources: Mapping[str, int] = resources or {}
         #: The ids of its GPUs. A child process sees only these, and CUDA numbers them from 0 there.
         self.gpu_ids = list(gpu_ids)
-        #: A number that is larger than that of every earlier attempt. A storage system can refuse lower ones.
+        #: The fencing token. It increases with each attempt, so a storage system can reject older attempts.
         self.fence = fence
-        #: The number of times that the task has begun anew: see :meth:`restart`.
+        #: The number of times that the task has started over: see :meth:`restart`.
         self.restarts = 0
         self._once_key = once_key
         #: The ``number``, ``end``, ``node`` and ``message`` of the last attempt that may have begun, if there is one.
         self.previous = previous
-        #: Set when the attempt has lost its right to run. A long function should look at it.
+        #: Set when the attempt must stop. A long-running function should check it regularly.
         self.stopped = threading.Event()
-        #: Called when the attempt has lost its right to run.
+        #: Called when the attempt must stop.
         self.on_stop: Callable[[], object] | None = None
-        #: The last reported progress: a fraction from 0 to 1, and a text.
+        #: The last reported progress: a fraction from 0 to 1, and a description.
         self.reported: tuple[float | None, str] | None = None
         self._checkpoint = checkpoint
         self._writing = PerProcess(threading.Lock)
@@ -102,7 +102,7 @@ class Attempt(StepMethods):
 
     @property
     def effects(self) -> list[dict[str, Any]]:
-        """Changes that are written together with the result, exactly once."""
+        """The changes to keys and counters that are committed atomically with the result, exactly once."""
         return self._state.effects.of_result
 
     @effects.setter
@@ -111,8 +111,8 @@ class Attempt(StepMethods):
 
     @property
     def once_key(self) -> str:
-        """A key that is the same in all attempts of the task, for systems that refuse a second write."""
-        self._require_task("there is no once key")
+        """An idempotency key for other systems. It is the same in all attempts of the task."""
+        self._require_task("there is no idempotency key")
         return self._once_key
 
     @once_key.setter
@@ -121,48 +121,50 @@ class Attempt(StepMethods):
 
     @property
     def number(self) -> int:
-        """The number of the attempt within its task, from 1. With steps, it is one more than :attr:`repeats`.
+        """The number of this attempt, starting at 1.
 
-        Without steps, it also counts attempts that went back before they began.
+        In a task with steps, it equals :attr:`repeats` plus one. In other tasks, it also counts attempts that were
+        returned to the cluster before they started.
         """
         return self.repeats + 1 if self._state.assignment.is_in_workflow else int(self.attempt.rpartition("#")[2])
 
     @property
     def repeats(self) -> int:
-        """The number of earlier attempts that may have begun. Those that ended in a wait or a pause do not count."""
+        """The number of earlier attempts that may have started, excluding any that ended in a wait or a pause."""
         return begun_attempts(self.previous)
 
     @property
     def args(self) -> tuple[Any, ...]:
-        """The positional arguments of the function. There are none if the input does not fit."""
+        """The function's positional arguments. Empty if the input does not match the function's signature."""
         return tuple(self._state.shown_call()[0])
 
     @property
     def kwargs(self) -> Mapping[str, Any]:
-        """The named arguments of the function. There are none if the input does not fit."""
+        """The function's keyword arguments. Empty if the input does not match the function's signature."""
         return dict(self._state.shown_call()[1])
 
     @property
     def result(self) -> Any:
-        """The value that the function has returned, or ``None``. The cluster records it after the hooks."""
+        """The function's return value, or ``None``. The cluster records it after the hooks have run."""
         return self._state.shown_result()
 
     @property
     def is_last(self) -> bool:
-        """True if no retry is left. This blocks for a request to the cluster, and is also true without an answer.
+        """True if no retries are left, or if the cluster does not respond. Blocks while it asks the cluster.
 
-        A hook that has got the error of an ``async`` function finds the answer ready.
+        It does not block in a hook that has received an exception from an ``async`` function, because the value is
+        fetched in advance.
         """
         return not self._state.host.has_retry(self)
 
     def is_final(self, error: BaseException) -> bool:
-        """Return true if this error fails the task for good, because it allows no retry or :attr:`is_last` holds."""
+        """Return true if this error fails the task permanently: it allows no retry, or :attr:`is_last` is true."""
         function = self._state.assignment.function
         return not verdict(error, function.retry_on if function else None)[0] or self.is_last
 
     @property
     def step_key(self) -> str:
-        """A key that is the same in all runs of the present step, for systems that refuse a second write."""
+        """An idempotency key for other systems. It is the same in all runs of the current step."""
         step = self._state.steps.present()
         if step is None:
             raise TenureError("no step is running", code="usage", hint="outside of a step, use `key_of(name)`")
@@ -175,11 +177,14 @@ class Attempt(StepMethods):
 
     @property
     def is_suspended(self) -> bool:
-        """True once the attempt ends because its task waits, pauses or restarts. A hook can tell that from a result."""
+        """True if the attempt is ending because its task waits, pauses or restarts.
+
+        A hook can use this to distinguish a suspension from a result.
+        """
         return isinstance(self._state.ending.error, Suspended)
 
     def stop(self) -> None:
-        """Note that the attempt has lost its right to run. An ``async`` function is cancelled."""
+        """Mark the attempt as stopped, because it may no longer run. An ``async`` function is cancelled."""
         self.stopped.set()
         if self.on_stop is not None:
             self.on_stop()
@@ -189,10 +194,10 @@ class Attempt(StepMethods):
         return default if self._checkpoint is None else from_json(json.loads(self._checkpoint), self._checkpoint)
 
     def checkpoint(self, state: Any) -> None:
-        """Store a state from which the next attempt can continue.
+        """Store a state from which the next attempt can resume.
 
-        If the attempt must stop, this raises :class:`Stopped`. The state still counts, unless another attempt may have
-        begun.
+        If the attempt must stop, this raises :class:`Stopped`. The checkpoint is still stored, unless another attempt
+        may already have started.
         """
         self._require_task("this checkpoint is lost", is_harmful=False)
         try:
@@ -204,13 +209,14 @@ class Attempt(StepMethods):
             raise Stopped
 
     async def checkpoint_async(self, state: Any) -> None:
-        """Do the same in an ``async`` function, without blocking the others."""
+        """Store a checkpoint from an ``async`` function, without blocking the event loop."""
         await asyncio.to_thread(self.checkpoint, state)
 
     def undo(self, kind: str | TaskFunction[Any, Any] | Call[Any], *args: Any, **options: Unpack[TaskOptions]) -> None:
-        """Record a task that runs if this attempt ends without a result. Call this before the side effect.
+        """Record a compensating task that runs if this attempt ends without a result.
 
-        The options replace those of its decorator. It cannot have a start, a deadline, limits or ``survive_outage``.
+        Call this before the side effect. The options override the options in the undo task's decorator. An undo task
+        cannot have a start time, a deadline, limits or ``survive_outage``.
         """
         check_options(options, TaskOptions)
         if self.stopped.is_set():
@@ -226,11 +232,11 @@ class Attempt(StepMethods):
             self._state.host.write(offset, line)
 
     def progress(self, fraction: float | None, text: str = "") -> None:
-        """Report the part of the work that is done, from 0 to 1. It is shown with the task within seconds."""
+        """Report progress as a fraction from 0 to 1. The task's status shows it within a few seconds."""
         self.reported = (fraction, text)
 
     def put(self, key: str, value: str) -> None:
-        """Set a key when the result is recorded. Within a step, each effect is written with the value of that step."""
+        """Set a key when the result is recorded. Inside a step, effects are committed with the step's value."""
         self._add_effect({"put": key, "value": value})
 
     def delete(self, key: str) -> None:
@@ -316,9 +322,10 @@ def begun_attempts(previous: Mapping[str, Any] | None) -> int:
 
 
 def current() -> Attempt:
-    """Return the attempt that runs the calling function, or for which the calling thread works.
+    """Return the attempt that the calling function or thread belongs to.
 
-    If there is none, this returns a stand-in with the fence 0. In a worker, that refuses effects and has no once key.
+    Outside an attempt, this returns a placeholder whose fencing token is 0. Inside a worker, the placeholder rejects
+    effects and has no idempotency key.
     """
     attempt = CURRENT.get(None)
     if attempt is getattr(THREAD, "starter", None) and attempt is not None:

@@ -45,10 +45,10 @@ T = TypeVar("T")
 
 
 class Client:
-    """A client of a cluster. Threads can share it, and after a ``fork`` it works in both processes.
+    """A client for a Tenure cluster. It is thread-safe, and works in both processes after a ``fork``.
 
-    Without arguments, it finds the cluster like the command line: by ``TENURE_NODES``, a context of ``tenure context``,
-    or ``tenure dev`` on this machine. If a node dies, requests continue at another one.
+    Without arguments, it finds the cluster as the command line does: through ``TENURE_NODES``, the context selected
+    with ``tenure context``, or ``tenure dev`` on this machine. If a node dies, requests fail over to another node.
     """
 
     def __init__(
@@ -78,9 +78,9 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """End the sessions, and with them their locks and keys, and close the connections to the nodes.
+        """End all sessions, which releases their locks and removes their keys, and close the connections.
 
-        Shards that are not released yet are lost at once, and move when their session has expired.
+        Shards that have not been released are lost immediately, and move to other members once their session expires.
         """
         for membership in tuple(self._memberships):
             membership._close()
@@ -127,31 +127,34 @@ class Client:
 
     @takes("kind", options=SubmitOptions)  # type: ignore[misc]
     def submit(self, *args: Any, **named: Any) -> Task[Any]:
-        """Submit a function, a :class:`tenure.Call` or a kind of task, and return a handle for it.
+        """Submit a task and return a handle for it. Pass a function, a :class:`tenure.Call` or a task type.
 
-        Named arguments that are no options are those of the function. If it has a parameter with the name of an option,
-        use :meth:`tenure.TaskFunction.with_args`. Durations are seconds or a ``timedelta``.
+        Keyword arguments that are not options are passed to the function. If one of its parameters has the name of an
+        option, use :meth:`tenure.TaskFunction.with_args`. Durations are numbers of seconds or ``timedelta`` objects. If
+        no worker runs the task type yet, the task waits.
 
-        An attempt may take the time ``timeout``, and ``retries`` further attempts follow failed ones, any number with
-        ``tenure.FOREVER``. The pause before them begins at ``backoff`` and doubles up to ``backoff_max``; ``jitter`` is
-        its random part. Each attempt gets the ``headers``. The task is cancelled if the session ``attached_to`` ends.
-
-        A second submission with the same ``key`` returns the first task. The record stays for the time ``keep`` after
-        the end of the task, by default for an hour. ``needs`` names labels that the node must have. At equal priority,
-        the tenant that holds least goes first. ``limits`` names limits under which the task runs, and only one
-        task runs at a time for each value of ``one_per``. The task waits if no worker runs its kind yet.
-
-        ``resources`` has the amounts that a worker sets aside for the task, such as ``{"cpus": 4, "memory": "8GiB",
-        "gpus": 1, "licence": 1}``. They replace those of the decorator name by name, and zero removes one.
-
-        It starts at ``start`` at the earliest, and fails if it has not ended by the ``deadline``. Both are a date or a
-        time from now. It starts when the tasks in ``after`` are done, and fails if one of them ends without a result.
-        Those in ``after_any`` may end in any way.
-
-        A task function or a :class:`tenure.Hook` in ``on_failure`` is submitted if the task fails for good or is lost.
-
-        An attempt goes on for the time ``survive_outage`` while its worker has no master. Two attempts may then
-        overlap, so this excludes ``limits``, ``one_per``, ``at_most_once`` and undo tasks.
+        * ``timeout``: the time limit for each attempt.
+        * ``retries``: the number of further attempts after failures. ``tenure.FOREVER`` means no limit.
+        * ``backoff``, ``backoff_max``, ``jitter``: the retry delay starts at ``backoff`` and doubles up to
+          ``backoff_max``. ``jitter`` is its random part.
+        * ``headers``: strings that every attempt receives.
+        * ``attached_to``: a session. The task is cancelled if the session ends.
+        * ``key``: an idempotency key. A second submission with the same key returns the first task.
+        * ``keep``: the retention period of the finished task, one hour by default.
+        * ``needs``: the labels that the worker must have.
+        * ``priority``, ``tenant``: at equal priority, the tenant that currently uses the least goes first.
+        * ``limits``: the names of the limits that apply to the task.
+        * ``one_per``: only one task with the same value runs at a time.
+        * ``resources``: the amounts that a worker reserves for the task, such as
+          ``{"cpus": 4, "memory": "8GiB", "gpus": 1, "licence": 1}``. Each amount overrides the decorator's amount with
+          the same name, and zero removes it.
+        * ``start``, ``deadline``: the task starts no earlier than ``start``, and fails if it has not finished by
+          ``deadline``. Each is a ``datetime`` or a duration from now.
+        * ``after``: the task starts once these tasks have succeeded, and fails if any of them ends without a result.
+        * ``after_any``: the task starts once these tasks have finished, whatever their outcome.
+        * ``on_failure``: a task function or :class:`tenure.Hook` to submit if the task fails permanently or is lost.
+        * ``survive_outage``: how long an attempt keeps running while its worker cannot reach a master. Two attempts may
+          then overlap, so you cannot combine it with ``limits``, ``one_per``, ``at_most_once`` or undo tasks.
         """
         kind, args = pop_first("kind", args, named)
         options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
@@ -170,16 +173,17 @@ class Client:
 
     @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
     def schedule(self, *args: Any, **named: Any) -> Schedule:
-        """Submit a task again and again. This replaces the schedule with the same name.
+        """Add a schedule that submits a task repeatedly. It replaces any schedule with the same name.
 
-        The dates are a ``cron`` expression in the time zone ``tz``, by default UTC, or have the interval ``every``.
-        For a task of Django, the default is its ``TIME_ZONE``.
-        ``overlap`` is the effect of a date while the task of an earlier one has not ended. ``missed`` is the effect of
-        dates at which there was no master. The other arguments are those of :meth:`submit`; ``start`` and ``deadline``
-        are times from the submission of each run.
+        Give either a ``cron`` expression or a fixed interval in ``every``. ``tz`` is the time zone for ``cron``. It
+        defaults to UTC, or to the project's ``TIME_ZONE`` for a Django task.
 
-        A task function or a :class:`tenure.Hook` in ``on_failure`` is submitted when a run has failed for good. Without
-        one, the schedule loses the hook that it had.
+        ``overlap`` determines what happens if a run is due before the previous run has finished. ``missed`` determines
+        what happens to runs that were due while the cluster had no master. The other arguments are the same as for
+        :meth:`submit`, except that ``start`` and ``deadline`` are durations from the submission of each run.
+
+        ``on_failure`` is a task function or :class:`tenure.Hook` to submit when a run fails permanently. If you omit
+        it, the schedule's existing hook is removed.
         """
         name, args = pop_first("name", args, named)
         kind, args = pop_first("kind", args, named)
@@ -203,28 +207,29 @@ class Client:
     def task(self, id: str, *, of: ForeignTask | None = None) -> Task[Any]: ...
 
     def task(self, id: str, *, of: Callable[..., Any] | ForeignTask | None = None) -> Task[Any]:
-        """Return a handle for a task that exists.
+        """Return a handle for an existing task.
 
-        With ``of``, the result has the type of that function, and a task of another kind gives :class:`Conflict`.
+        If you pass a task function as ``of``, the result has that function's return type, and a task of another type
+        raises :class:`Conflict`.
         """
         function = adapted.function if (adapted := adapt(of)) else of
         return Task(self._ends, id, of=None if function is None else as_task(function))
 
     def task_by_key(self, key: str) -> Task:
-        """Return a handle for the task that was submitted with this ``key``. Raises :class:`NotFound` without one."""
+        """Return a handle for the task with this idempotency key. Raises :class:`NotFound` if there is none."""
         if (view := self.find_task(key)) is None:
             raise NotFound(f"there is no task with the key {key!r}", code="not-found")
         return self.task(view["id"])
 
     def find_task(self, key: str) -> Any | None:
-        """Return the status of the task that was submitted with this ``key``, or ``None`` if the key is free."""
+        """Return the status of the task with this idempotency key, or ``None`` if the key is not in use."""
         page = self._http.send("GET", f"/v1/tasks?once_key={quote(key, safe='')}").json()
         return next(iter(page["tasks"]), None)
 
     def find_work(self, key: str) -> Task | None:
-        """Return a handle for the newest task that was submitted with this ``key``, or for its last replay.
+        """Return a handle for the newest task with this idempotency key, or for the task's latest replay.
 
-        The task may be only in the :meth:`history`. Before cluster version 9, this finds what :meth:`find_task` does.
+        Unlike :meth:`find_task`, this also finds a task that exists only in the :meth:`history`.
         """
         try:
             id = newest_with_key(self._http, key)
@@ -233,10 +238,10 @@ class Client:
         return self.task(id) if id else None
 
     def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[Any]:
-        """Yield the status of each task that has this state and kind, oldest first.
+        """Yield the status of each task with this state and task type, oldest first.
 
-        ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``. A status spells the
-        first two ``pending`` and ``assigned``.
+        ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``. In the returned status,
+        ``waiting`` appears as ``pending``, and ``running`` as ``assigned``.
         """
         # Nodes of earlier releases know only these spellings.
         state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
@@ -247,12 +252,18 @@ class Client:
             query["after"] = page.get("next")
 
     def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
-        """Return the tasks that have ended last, also if their records have expired, and the gaps in the history.
+        """Return the most recently finished tasks, even if their records have expired, and any gaps in the history.
 
-        ``task`` is an id, and ``job``, ``schedule`` and ``kind`` are names. ``state`` is one or several of ``done``,
-        ``failed``, ``cancelled`` and ``lost``. ``since`` and ``until`` bound the end by a date or a time before now.
-        ``key`` finds the tasks that were submitted with it, and their replays. ``command`` is a part of the command or
-        input. ``parent`` is the id of a task whose children are wanted, and ``roots=True`` leaves all children out.
+        The keyword arguments are filters:
+
+        * ``task``: a task id.
+        * ``job``, ``schedule``, ``kind``: the name of a job, a schedule or a task type.
+        * ``state``: one or more of ``done``, ``failed``, ``cancelled`` and ``lost``.
+        * ``since``, ``until``: bounds on the finish time, each a ``datetime`` or a duration before now.
+        * ``key``: the tasks that were submitted with this idempotency key, and their replays.
+        * ``command``: a substring of the command or the input.
+        * ``parent``: the child tasks of the task with this id.
+        * ``roots=True``: excludes all child tasks.
         """
         return search(self._http, wanted, limit)
 
@@ -285,10 +296,10 @@ class Client:
     def map(
         self, kind: Any, inputs: Iterable[Any], *, resources: Resources | None = None, **options: Any
     ) -> Iterator[Any]:
-        """Run a task for every input, and yield the results in the order of the inputs.
+        """Run a task for each input, and yield the results in input order.
 
-        At most 1000 tasks are open at the same time, so there may be any number of inputs. If the iterator is closed
-        early, they are cancelled. The options are those of :func:`tenure.task`.
+        At most 1000 tasks are outstanding at a time, so there can be any number of inputs. If you close the iterator
+        early, the outstanding tasks are cancelled. The options are the same as for :func:`tenure.task`.
         """
         futures = Futures(self._ends, shared_options(options, resources))
         try:
@@ -303,28 +314,35 @@ class Client:
         return Job(self._http, name)
 
     def jobs(self) -> Iterator[JobStatus]:
-        """Yield all jobs in the order of their names."""
+        """Yield all jobs, sorted by name."""
         return map(status_of, self._http.rows("/v1/jobs", "jobs"))
 
     # ---- sessions and rights ----
 
     def session(self, ttl: float = 6.0, label: str = "python") -> Session:
-        """Open a session, which is renewed until it is closed. Its keys and rights end with it."""
+        """Open a session that is renewed automatically. Closing it removes its keys and releases its locks."""
         session = Session(self._http, ttl, label, self._sessions.discard)
         self._sessions.add(session)
         return session
 
     def lock(self, name: str, *, wait: float = 0.0, shared: bool = False, ttl: float = 6.0) -> Guard:
-        """Take a lock, and wait at most ``wait`` seconds for it. Raises :class:`Held` if it is not free by then."""
+        """Acquire a lock, waiting for up to ``wait`` seconds. Raises :class:`Held` if it is still held by then.
+
+        If the session expires during the wait, the lock is claimed again with a new session. If no time is left for
+        that, :class:`Lost` is raised.
+        """
         holder = f"{socket.gethostname()}:{os.getpid()}"  # Other clients see it in their errors.
         return self._claim(f"/v1/locks/{escape(name)}", {"shared": shared, "value": holder}, wait, ttl)
 
     def elect(self, name: str, value: str = "", *, wait: float = 0.0, ttl: float = 6.0) -> Guard:
-        """Become the leader of an election, and wait at most ``wait`` seconds for it. Others see ``value``."""
+        """Become the leader of an election, waiting for up to ``wait`` seconds. Other clients can read ``value``.
+
+        It raises the same errors as :meth:`lock`.
+        """
         return self._claim(f"/v1/elections/{escape(name)}", {"value": value}, wait, ttl)
 
     def leader(self, name: str) -> str | None:
-        """Return the value of the leader of an election, or ``None`` if there is none."""
+        """Return the value that an election's leader has published, or ``None`` if there is no leader."""
         holders = self._http.send("GET", f"/v1/elections/{escape(name)}").json()["holders"]
         return decoded(holders[0], "value").decode() if holders else None
 
@@ -338,30 +356,30 @@ class Client:
     # ---- shards and actors ----
 
     def shards(self, name: str, count: int) -> Shards:
-        """Return the set with this name and this number of shards, 1 to 4096. All members must give the same number."""
+        """Return the set of shards with this name. ``count`` is 1 to 4096, and must be the same for all members."""
         return Shards(self._http, name, count, self._memberships)
 
     def shard_sets(self) -> Iterator[ShardSetRow]:
-        """Yield the sets of shards that have members, in the order of their names."""
+        """Yield the sets of shards that have members, sorted by name."""
         return (record(ShardSetRow, row) for row in self._http.rows("/v1/shards", "sets"))
 
     def actor(self, kind: str, key: str) -> Actor:
-        """Return the durable actor with this kind and key. Its first message creates it."""
+        """Return the durable actor with this actor type and key. The first message to the actor creates it."""
         return Actor(self._http, kind, key)
 
     # ---- the cluster ----
 
     def status(self) -> Any:
-        """Return the master and the number of tasks, as the node that answers sees them."""
+        """Return the current master and the number of tasks, as seen by the responding node."""
         return self._http.send("GET", "/v1/status").json()
 
     def members(self) -> Any:
-        """Return the nodes, as the node that answers sees them."""
+        """Return the cluster's nodes, as seen by the responding node."""
         return self._http.send("GET", "/v1/members").json()["members"]
 
 
 class Counter:
-    """A counter. Each addition happens once, even if it was sent twice."""
+    """A replicated counter. Each addition is applied once, even if the client had to retry the request."""
 
     def __init__(self, http: Transport, name: str) -> None:
         self._http = http
@@ -370,13 +388,13 @@ class Counter:
 
     @property
     def value(self) -> int:
-        """The present value."""
+        """The current value."""
         return int(self._http.send("GET", self._path).json()["value"])
 
     def add(self, by: int = 1, *, key: str | None = None) -> int:
-        """Add to the counter and return its value.
+        """Add to the counter and return its new value.
 
-        A second addition with the same ``key`` within an hour adds nothing.
+        ``key`` is an idempotency key: a second addition with the same key within an hour has no effect.
         """
         once = key or f"{self._name[:400]}#{uuid.uuid4().hex}"
         return int(self._http.send("POST", self._path, {"by": by, "once": once}, repeatable=True).json()["value"])

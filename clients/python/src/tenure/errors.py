@@ -1,4 +1,4 @@
-"""The errors of the package. Each has the code and the hint that the cluster gives."""
+"""The package's exceptions. Each carries the error code and the hint from the cluster."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ._base.tokens import masked
 
 
 class TenureError(Exception):
-    """An error of the cluster, or of the way to it."""
+    """The base class for errors that the cluster reports, and for failures to reach the cluster."""
 
     def __init__(
         self, message: str, *, code: str = "internal", hint: str | None = None, maybe_applied: bool = False
@@ -19,7 +19,7 @@ class TenureError(Exception):
         message, hint = masked(str(message)), hint and masked(str(hint))
         super().__init__(f"{message} ({hint})" if hint else message)
         self.message = message
-        #: The kind of failure, as ``tenure`` prints it.
+        #: The error code, as ``tenure`` prints it.
         self.code = code
         #: What to do next.
         self.hint = hint
@@ -37,7 +37,7 @@ def _restored(cls: type[TenureError], args: tuple[Any, ...]) -> TenureError:
 
 
 class Unavailable(TenureError):
-    """No node answered in time, or the cluster has no master at the moment. Try again later."""
+    """No node responded in time, or the cluster currently has no master. Retry later."""
 
 
 class NotFound(TenureError):
@@ -45,19 +45,19 @@ class NotFound(TenureError):
 
 
 class Invalid(TenureError, ValueError):
-    """The cluster refuses the request, for example because a cron expression is wrong."""
+    """The cluster rejected the request as invalid, for example because of a malformed cron expression."""
 
 
 class Conflict(TenureError):
-    """A key is at another revision than expected, or a job has other tasks or options."""
+    """A key does not have the expected revision, or a job has different tasks or options."""
 
 
 class Held(TenureError):
-    """Another client holds the right."""
+    """Another client holds the lock or the leadership."""
 
 
 class Lost(TenureError):
-    """The right, the session or the attempt has ended."""
+    """The lock, leadership or shard was lost, or the session or attempt has ended."""
 
 
 class RemoteTraceback(Exception):
@@ -68,7 +68,7 @@ class RemoteTraceback(Exception):
 
 
 class TaskFailed(TenureError):
-    """The task has ended without a result. If a Python function has raised an error, the cause has its traceback."""
+    """The task ended without a result. If a Python function raised an exception, ``__cause__`` has its traceback."""
 
     def __init__(self, message: str, *, task: str, state: str, output: bytes = b"") -> None:
         super().__init__(message, code="task-failed")
@@ -83,7 +83,7 @@ class TaskFailed(TenureError):
 
 
 class ActorFailed(TenureError):
-    """The turn of a durable actor has failed. The message has changed nothing, and is not tried again."""
+    """A durable actor failed to handle a message. The message changed nothing, and is not retried."""
 
     def __init__(self, kind: str, key: str, reason: str, detail: str, rejection: Any = None) -> None:
         super().__init__(printable(f"{kind} {key}: {detail}"), code="task-failed")
@@ -99,14 +99,18 @@ class ActorFailed(TenureError):
 
 
 class Fatal(TenureError):
-    """Raised by a task: another attempt would fail, too."""
+    """Raise this in a task to fail it permanently, without further retries."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, code="invalid")
 
 
+class NotJson(Fatal):
+    """The task's input is not valid JSON. It is reported without a traceback, which would show only this package."""
+
+
 class Mistake(Fatal):
-    """The program has met a limit or broken a rule. That pauses a task whose failure would undo steps."""
+    """The program has reached a limit or broken a rule. This pauses a task whose failure would undo steps."""
 
     #: The step whose code has begun, and whose outcome cannot be stored.
     unstored = ""
@@ -115,7 +119,7 @@ class Mistake(Fatal):
 
 
 class Stopped(TenureError):
-    """The attempt has lost its right to run. A child process raises this in a function that goes on."""
+    """The attempt may no longer run. A worker process raises this inside a function that has not stopped."""
 
     def __init__(self) -> None:
         super().__init__("the attempt was stopped", code="lost")

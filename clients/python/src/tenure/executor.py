@@ -1,4 +1,4 @@
-"""An executor like those of ``concurrent.futures``, whose functions run in the workers of a cluster."""
+"""A ``concurrent.futures`` executor that runs functions on a cluster's workers."""
 
 from __future__ import annotations
 
@@ -24,15 +24,16 @@ T = TypeVar("T")
 
 
 class Executor(BaseExecutor):
-    """Runs functions marked with :func:`tenure.task` in workers, which ``python -m tenure worker MODULE`` starts.
+    """An executor that runs :func:`tenure.task` functions on workers (``python -m tenure worker MODULE``).
 
-    ``with tenure.Executor() as ex: ex.map(f, xs)`` returns each result once, whatever node or worker dies meanwhile.
-    Failed functions are tried again: see ``retries`` of :func:`tenure.task`. A future that has failed for good raises
-    :class:`tenure.TaskFailed`. A future can be cancelled until a worker has its task.
-    Each task has the options, which are those of :func:`tenure.task`.
+    ``with tenure.Executor() as ex: ex.map(f, xs)`` yields each result exactly once, even if nodes or workers die. A
+    function that fails is retried; see ``retries`` in :func:`tenure.task`. If it fails permanently, its future raises
+    :class:`tenure.TaskFailed`. You can cancel a future until a worker has received its task. The executor's options are
+    the same as for :func:`tenure.task`, and apply to every task.
 
-    After a ``fork``, both processes can submit. A future and a shutdown concern only the process that made them.
-    An executor that is dropped without a shutdown still ends its futures, and then frees its thread.
+    After a ``fork``, both processes can submit tasks. A future belongs to the process that created it, and a shutdown
+    affects only the calling process. If you drop an executor without shutting it down, it still completes its futures,
+    and then stops its thread.
     """
 
     def __init__(
@@ -62,7 +63,7 @@ class Executor(BaseExecutor):
     def submit(self, fn: str, /, *args: Any, **kwargs: Any) -> Future[Any]: ...
 
     def submit(self, fn: Any, /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Submit a function with its arguments. ``fn`` may also be the kind of a task."""
+        """Submit a function with its arguments. ``fn`` may also be the name of a task type."""
         return self._futures.add(Call(fn, args, kwargs))
 
     @overload  # type: ignore[override]
@@ -161,16 +162,16 @@ class Executor(BaseExecutor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[Any]:
-        """Return the results in the order of the arguments.
+        """Yield the results in the order of the arguments.
 
-        With ``buffersize``, as in Python 3.14, at most so many tasks are open, and the arguments are read as results
-        are taken. If a loop over the results is left early, the tasks that have not begun are cancelled. ``chunksize``
-        has no effect.
+        ``buffersize`` works as in Python 3.14: it limits the number of outstanding tasks, and further arguments are
+        read as you consume results. If you leave a loop over the results early, the tasks that have not started are
+        cancelled. ``chunksize`` has no effect.
         """
         if buffersize is not None and buffersize < 1:
             raise ValueError("buffersize must be at least 1")
         return self._futures.map(fn, zip(*iterables), buffersize, timeout)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """Take no more functions. With ``cancel_futures``, or at Ctrl-C, those that have not begun are cancelled."""
+        """Stop accepting functions. ``cancel_futures`` or Ctrl-C cancels the tasks that have not started."""
         self._futures.shutdown(wait=wait, cancel_futures=cancel_futures)

@@ -23,12 +23,12 @@ class Value:
 
     key: str
     value: bytes
-    #: The number of the last write. A write can require it.
+    #: The revision of the last write. Pass it to ``put`` for a compare-and-set.
     revision: int
 
     @property
     def text(self) -> str:
-        """The value as text."""
+        """The value, decoded as a UTF-8 string."""
         return self.value.decode()
 
 
@@ -49,7 +49,7 @@ class Kv:
         self._http = http
 
     def get(self, key: str) -> Value | None:
-        """Return a key, or ``None`` if it does not exist."""
+        """Return a key's value and revision, or ``None`` if the key does not exist."""
         try:
             reply = self._http.send("GET", f"/v1/kv/{escape(key)}")
         except NotFound:
@@ -66,10 +66,10 @@ class Kv:
         session: Session | None = None,
         ttl: float | timedelta | None = None,
     ) -> int:
-        """Set a key and return its revision.
+        """Set a key and return its new revision.
 
-        With ``revision`` or ``absent``, the key must be in that state, or :class:`Conflict` is raised. The key is
-        removed when its ``session`` ends, or after ``ttl`` seconds.
+        With ``revision``, the key must currently have that revision. With ``absent``, it must not exist. Otherwise,
+        :class:`Conflict` is raised. The key is removed when its ``session`` ends, or after ``ttl`` seconds.
         """
         headers = {"Content-Type": "application/octet-stream"}
         if revision is not None:
@@ -92,7 +92,7 @@ class Kv:
         return True
 
     def list(self, prefix: str = "") -> Iterator[Value]:
-        """Yield the keys with this prefix in their order."""
+        """Yield the keys that have this prefix, in sorted order."""
         after = ""
         while True:
             path = f"/v1/kv?prefix={escape(prefix)}&after={escape(after)}"
@@ -104,9 +104,9 @@ class Kv:
                 return
 
     def watch(self, prefix: str = "", *, after: int | None = None, timeout: float | None = None) -> Iterator[Change]:
-        """Yield every change of the keys with this prefix, in order, from now on or after a revision.
+        """Yield every change to keys with this prefix, in order, starting now or after the revision ``after``.
 
-        With ``timeout``, the iterator ends when nothing has changed for so long.
+        With ``timeout``, the iterator ends once nothing has changed for that long.
         """
         position, quiet = after, time.monotonic()
         while timeout is None or time.monotonic() - quiet < timeout:

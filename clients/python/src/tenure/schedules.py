@@ -1,4 +1,4 @@
-"""Schedules: tasks that the cluster submits again and again."""
+"""Schedules: tasks that the cluster submits repeatedly, like cron jobs."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from .batch.hooks import hook_of
 from .errors import NotFound
 from .submitted import Task
 
-#: The effect of a date while the task of an earlier one has not ended.
+#: The policy for a run that is due before the previous run has finished.
 Overlap = Literal["skip", "queue", "parallel"]
 
-#: The number of tasks that follow if dates were missed.
+#: The policy for scheduled times that were missed.
 Missed = Literal["once", "skip", "all"]
 
 
 class ScheduleOptions(TaskOptions, total=False):
-    """The named arguments of :meth:`tenure.Client.schedule`: its dates, and the options of its task."""
+    """The keyword arguments of :meth:`tenure.Client.schedule`: the scheduled times and the task's options."""
 
     cron: str | None
     tz: str | tzinfo | None
@@ -38,32 +38,32 @@ RepeatOptions = ScheduleOptions
 
 @dataclass(frozen=True)
 class Schedule:
-    """A schedule as it was when the cluster answered."""
+    """A snapshot of a schedule."""
 
     name: str
-    #: The kind of its task.
+    #: The type of the scheduled task.
     kind: str
-    #: The dates as a cron expression, in the time zone ``tz``. ``None`` if the schedule has a fixed interval.
+    #: The cron expression, in the time zone ``tz``. ``None`` if the schedule has a fixed interval.
     cron: str | None
     tz: str | None
-    #: The time between two dates. ``None`` if the schedule has a cron expression.
+    #: The interval between runs. ``None`` if the schedule has a cron expression.
     every: timedelta | None
     overlap: Overlap
     missed: Missed
     is_paused: bool
-    #: The next date. ``None`` while the schedule is paused.
+    #: The next scheduled time. ``None`` while the schedule is paused.
     next: datetime | None
-    #: The last date that was due.
+    #: The most recent scheduled time.
     last: datetime | None
     #: The id of the last task, such as ``t42``.
     last_task: str | None
-    #: The number of dates without a task, because an earlier one had not ended.
+    #: The number of runs that were skipped because the previous run had not finished.
     skipped: int
-    #: The command or the kind of its failure hook.
+    #: The command or the task type of its failure hook.
     on_failure: str | None = None
     #: The id of the task that the hook has submitted last.
     last_hook: str | None = None
-    #: The end of the last run with a result, and of the last failed one.
+    #: The finish times of the last successful run and the last failed run.
     last_success: datetime | None = None
     last_failure: datetime | None = None
     #: The number of failed runs since the last success.
@@ -71,14 +71,14 @@ class Schedule:
 
 
 class Schedules:
-    """The schedules of a cluster. :meth:`tenure.Client.schedule` adds one."""
+    """The schedules of a cluster. To add a schedule, use :meth:`tenure.Client.schedule`."""
 
     def __init__(self, ends: Ends) -> None:
         self._ends = ends
         self._http = ends.http
 
     def list(self) -> Iterator[Schedule]:
-        """Yield all schedules in the order of their names."""
+        """Yield all schedules, sorted by name."""
         yield from map(_schedule, self._http.rows("/v1/schedules", "schedules"))
 
     def get(self, name: str) -> Schedule | None:
@@ -89,25 +89,25 @@ class Schedules:
             return None
 
     def next(self, name: str, count: int = 5) -> tuple[datetime, ...]:
-        """Return the next dates of a schedule, at most 100. There are none while it is paused."""
+        """Return the next scheduled times, at most 100. A paused schedule has none."""
         dates = self._http.send("GET", f"{_path(name)}?next={count}").json()["next"]
         return tuple(map(datetime.fromisoformat, dates))
 
     def run(self, name: str) -> Task:
-        """Submit the task of a schedule at once."""
+        """Submit the schedule's task immediately."""
         # Without an answer, the task may run. A second one could run beside it, so this is not repeated.
         return Task(self._ends, self._http.send("POST", f"{_path(name)}/run").json()["id"])
 
     def pause(self, name: str) -> Schedule:
-        """Stop a schedule until it is resumed."""
+        """Pause a schedule until it is resumed."""
         return _schedule(self._http.send("POST", f"{_path(name)}/pause", repeatable=True).json())
 
     def resume(self, name: str) -> Schedule:
-        """Let a paused schedule continue with its next date."""
+        """Resume a paused schedule from its next scheduled time."""
         return _schedule(self._http.send("POST", f"{_path(name)}/resume", repeatable=True).json())
 
     def remove(self, name: str) -> bool:
-        """Remove a schedule. A task that runs goes on. Returns false if the schedule did not exist."""
+        """Remove a schedule. A task that is already running continues. Returns false if there was no such schedule."""
         try:
             self._http.send("DELETE", _path(name))
         except NotFound:

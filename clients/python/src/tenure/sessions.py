@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 
 class Session:
-    """A session, which a thread renews. When it ends, so do its keys and rights.
+    """A session that a background thread renews. When it ends, its keys are removed and its locks are released.
 
-    It belongs to the process that has opened it. A child of that process can neither end it nor rely on it.
+    A session belongs to the process that opened it. A forked child process can neither end it nor rely on it.
     """
 
     def __init__(self, http: Transport, ttl: float, label: str, on_end: Callable[[Session], object]) -> None:
@@ -47,7 +47,7 @@ class Session:
 
     @property
     def valid_for(self) -> float:
-        """The time in seconds for which the session certainly lasts. Zero if it may have ended."""
+        """The number of seconds for which the session is guaranteed to last. Zero if it may have ended."""
         return max(0.0, self._until - now()) if self._is_open() else 0.0
 
     def _is_open(self) -> bool:
@@ -88,17 +88,17 @@ class Session:
 
 
 class Guard:
-    """A lock or a leadership.
+    """A lock or a leadership that this process holds.
 
-    Leaving its ``with`` block releases it, and raises :class:`Lost` if it may have been lost meanwhile. A leader that
-    has seen the loss, by :attr:`valid_for` or :meth:`check`, is not told again.
+    Leaving its ``with`` block releases it, and raises :class:`Lost` if it may have been lost in the meantime. For a
+    leadership, the error is not raised if :attr:`valid_for` or :meth:`check` has already reported the loss.
     """
 
     def __init__(self, http: Transport, session: Session, path: str, claim: Mapping[str, Any]) -> None:
         self._http = http
         self._path = f"{path}/claims/{claim['claim']}"
         self.session = session
-        #: A number that is greater than that of every earlier holder. A storage system can refuse lower ones.
+        #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence: int = claim["fence"]
         self._is_leadership = path.startswith("/v1/elections/")
         self._knows_of_loss = False
@@ -133,22 +133,22 @@ class Guard:
 
     @property
     def valid_for(self) -> float:
-        """The time in seconds for which the right certainly lasts. Zero if it may be lost."""
+        """The number of seconds for which the lock or leadership is guaranteed to last. Zero if it may be lost."""
         left = self.session.valid_for
         self._knows_of_loss = left == 0.0
         return left
 
     def check(self) -> None:
-        """Raise :class:`Lost` if the right may be lost."""
+        """Raise :class:`Lost` if the lock or leadership may have been lost."""
         if self.valid_for == 0.0:
             raise Lost(f"{self._title} may be lost, because session {self.session.id} may have ended", code="lost")
 
     def release(self) -> None:
-        """Release the right."""
+        """Release the lock or leadership."""
         self.session.close()
 
 
-LOSS_HINT = "another program may have held it meanwhile; for code that keeps the interpreter lock for long, raise `ttl`"
+LOSS_HINT = "another program may have held it meanwhile; if your code holds the GIL for a long time, increase `ttl`"
 
 #: Time in seconds for which the end of a block waits for the word of the cluster.
 CHECK_TIMEOUT = 2.0

@@ -1,4 +1,4 @@
-"""Tasks as clients submit them and wait for them."""
+"""Handles for submitted tasks."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _ABSENT: Any = ...
 
 
 class Task(Generic[R_co]):
-    """A submitted task. ``await task`` returns its result, too."""
+    """A handle for a submitted task. Call :meth:`result` or ``await`` the task to get its result."""
 
     def __init__(
         self, ends: Ends, id: str, conflict: str | None = None, of: TaskFunction[Any, Any] | None = None
@@ -73,23 +73,25 @@ class Task(Generic[R_co]):
         return asyncio.wrap_future(future).__await__()
 
     def status(self) -> Any:
-        """Return the state of the task and its history.
+        """Return the task's state and history.
 
-        A task with steps also has ``step_count``, and at times ``waits_for`` (a step), ``pause`` or ``is_closing``.
+        The status of a task with steps also contains ``step_count`` and, where they apply, ``waits_for`` (a step),
+        ``pause`` and ``is_closing``.
         """
         return self._http.send("GET", f"/v1/tasks/{escape(self.id)}").json()
 
     def cancel(self, reason: str = "") -> None:
-        """Cancel the task. A task that has ended keeps its result, and this raises an error."""
+        """Cancel the task. If it has already finished, it keeps its result, and this method raises an error."""
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
 
     def replay(
         self, *, from_step: str | None = None, resources: Resources | None = None, **changes: Unpack[Changes]
     ) -> Task[R_co]:
-        """Run a task again that has failed for good or was lost, and return the new task. A later call returns it, too.
+        """Rerun a task that failed permanently or was lost, and return the new task.
 
-        Options such as ``timeout`` replace those of the task. ``resources``, ``needs`` and ``headers`` change by name:
-        zero removes an amount, and ``None`` a text. ``from_step`` and all later steps run again, whatever they stored.
+        Calling this again returns the same new task. Options such as ``timeout`` override the original task's options.
+        ``resources``, ``needs`` and ``headers`` are merged by name: zero removes a resource, and ``None`` removes a
+        label or a header. The step ``from_step`` and all later steps run again, regardless of what they stored.
         """
         fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
         answer = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
@@ -102,17 +104,18 @@ class Task(Generic[R_co]):
         return Task(self._ends, found["replay"], self._conflict, self._of)
 
     def signal(self, name: str, value: Any) -> None:
-        """Send the value that :meth:`tenure.Attempt.signal` returns, also before the task waits for it.
+        """Send the value that :meth:`tenure.Attempt.signal` returns. The task does not have to be waiting yet.
 
-        Sending it again is harmless. Raises :class:`Conflict` if the signal has another value, or has timed out.
+        Sending the same value again is harmless. Raises :class:`Conflict` if the signal already has a different value,
+        or has timed out.
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}"
         self._http.send("POST", path, {"value": with_sorted_sets(dumps(value))}, repeatable=True)
 
     def send(self, name: str, value: Any = None, *, id: str | None = None) -> None:
-        """Add a signal to the queue of the task. Its waits take the signals of a name in order, each once.
+        """Add a signal to the task's queue. The task consumes signals with the same name in order, each only once.
 
-        A repetition with the same name and ``id`` changes nothing.
+        ``id`` is an idempotency key: a second signal with the same name and ``id`` has no effect.
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}/queue"
         body = {"value": dumps(value), "id": uuid.uuid4().hex if id is None else id}
@@ -128,11 +131,12 @@ class Task(Generic[R_co]):
         restart: bool = False,
         result: Any = _ABSENT,
     ) -> None:
-        """End the pause of the task at once. Raises :class:`Conflict` if it does not pause.
+        """Resume a paused task immediately. Raises :class:`Conflict` if the task is not paused.
 
-        A ``step`` gets a ``value``, or runs again with ``rerun``. ``input`` replaces the arguments: give the only one,
-        or ``function.with_args(…)``. A ``result`` ends the task, and undoes nothing. ``restart`` is for a task at the
-        limit of steps: it runs every step again with new keys, and undoes nothing.
+        With ``step``, either pass a ``value`` for that step, or ``rerun`` to run the step again. ``input`` replaces the
+        task's arguments: pass the single argument, or ``function.with_args(…)``. ``result`` finishes the task with that
+        result, and undoes nothing. ``restart`` is for a task that has reached the maximum number of steps: every step
+        runs again with a new idempotency key, and nothing is undone.
         """
         body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
         if value is not _ABSENT:
@@ -144,34 +148,38 @@ class Task(Generic[R_co]):
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/resume", body)
 
     def skip(self, name: str) -> None:
-        """End the sleep with this name at once, or let the wait for this signal time out, also before it has begun."""
+        """End the named sleep immediately, or make the wait for the named signal time out.
+
+        This also works before the task has reached the sleep or the wait.
+        """
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/steps/skip", {"name": name}, repeatable=True)
 
     def steps(self) -> list[Step]:
-        """Return the steps of the task, in the order in which they were stored first."""
+        """Return the task's steps, in the order in which they were first stored."""
         rows = self._http.rows(f"/v1/tasks/{escape(self.id)}/steps", "steps")
         return sorted(map(step_of, rows), key=attrgetter("number"))
 
     def result(self, timeout: float | None = None) -> R_co:
-        """Wait until the task has ended, and return its result.
+        """Wait until the task has finished, and return its result.
 
-        Raises :class:`TaskFailed` if it has none, and :class:`TimeoutError` after ``timeout`` seconds. A task that
-        waits here lends its slot meanwhile. Raises :class:`Conflict` if its ``key`` belongs to another function.
+        Raises :class:`TaskFailed` if the task has no result, :class:`TimeoutError` after ``timeout`` seconds, and
+        :class:`Conflict` if the task's ``key`` belongs to another function. If you call this inside a task, the calling
+        task lends its slot to other tasks while it waits.
         """
         with Wait(self.id):
             result: R_co = self._result_of(next(ready(self._end(timeout))))
             return result
 
     def stdout(self, timeout: float | None = None) -> Iterator[bytes]:
-        """Wait until a command has ended, even with a failure, and yield its whole output in pieces of at most 2 MiB.
+        """Wait until a command has finished or failed, and yield its complete output in chunks of up to 2 MiB.
 
-        Raises :class:`TimeoutError` if it has not ended after ``timeout`` seconds, and :class:`TenureError` if the
-        output is missing or damaged. Damage may show only after the last piece.
+        Raises :class:`TimeoutError` if the command has not finished after ``timeout`` seconds, and :class:`TenureError`
+        if the output is missing or corrupt. Corruption may be detected only after the last chunk.
         """
         return self._output("stdout", timeout)
 
     def stderr(self, timeout: float | None = None) -> Iterator[bytes]:
-        """Yield the stderr of a command, like :meth:`stdout`. A long one is stored whole only in a job."""
+        """Yield a command's stderr, like :meth:`stdout`. A long stderr is stored in full only for a task in a job."""
         return self._output("stderr", timeout)
 
     def _output(self, stream: str, timeout: float | None) -> Iterator[bytes]:

@@ -23,7 +23,7 @@ from ._forms.fields import check_options
 from ._forms.names import Names
 from ._forms.values import module_name
 from .attempts import Attempt, current
-from .errors import Fatal, Stopped
+from .errors import Fatal, NotJson, Stopped
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -38,7 +38,7 @@ Hook = TypeVar("Hook", bound=Callable[[], object])
 
 
 class TaskFunction(Generic[P, R]):
-    """A function that workers can run. Calling it runs it here."""
+    """A function that workers can run as a task. Calling it directly runs it in the current process."""
 
     #: A call passes its arguments on unchanged: see ``is_transparent``.
     _is_transparent = True
@@ -55,7 +55,7 @@ class TaskFunction(Generic[P, R]):
     ) -> None:
         check_options(options, TaskOptions)
         update_wrapper(self, function)
-        #: The kind of task: the name of the function, unless another one is given.
+        #: The task type. It defaults to the function's name.
         self.kind = name or function.__name__
         self._declared = given(options)
         # A wrong value fails at the definition. A hook is described later, because that calls `on_submit`.
@@ -113,7 +113,7 @@ class TaskFunction(Generic[P, R]):
     def with_args(self, /, *args: P.args, **kwargs: P.kwargs) -> Call[R]: ...
 
     def with_args(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
-        """Return a call to submit. Its arguments may have the names of options, such as ``timeout``."""
+        """Bind arguments, and return a call to submit. Their names may clash with options, such as ``timeout``."""
         return Call(self._as_defined(), args, kwargs)
 
     def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
@@ -182,12 +182,16 @@ class TaskFunction(Generic[P, R]):
         try:
             return self._parameters.decode(payload, names)
         except (ValueError, RecursionError) as error:
+            if not _is_json(payload):
+                # The message does not quote the input, because some clients may read failures but not inputs.
+                hint = """a string needs double quotes, as in '"world"' on the command line"""
+                raise NotJson(f"the input of `{self.kind}` must be JSON; {hint} ({error})") from None
             raise Fatal(f"the input does not fit `{self.kind}`: {error}") from error
 
 
 @dataclass(frozen=True)
 class Call(Generic[R_co]):
-    """A function, or the kind of a task, with its arguments."""
+    """A task function or a task type, together with its arguments."""
 
     kind: Callable[..., Any] | str
     args: Sequence[Any] = ()
@@ -218,11 +222,11 @@ def task(
     pause_on: Errors = (),
     **options: Unpack[TaskOptions],
 ) -> TaskFunction[P, R] | Callable[[Callable[P, R]], TaskFunction[P, R]]:
-    """Mark a function, also an ``async`` one, as a task that workers can run.
+    """Mark a regular or ``async`` function as a task that workers can run.
 
-    ``name`` is its kind in the cluster. With ``retry_on``, only these errors and :class:`tenure.Retry` are followed by
-    another attempt. The errors in ``pause_on`` pause the task, so that it uses no retry and undoes nothing.
-    The options are defaults for those of :meth:`tenure.Client.submit`.
+    ``name`` is the task type, and defaults to the function's name. With ``retry_on``, only the listed exceptions and
+    :class:`tenure.Retry` cause a retry. The exceptions in ``pause_on`` pause the task, which uses no retry and undoes
+    nothing. The other options are defaults for the options of :meth:`tenure.Client.submit`.
     """
 
     def mark(function: Callable[P, R]) -> TaskFunction[P, R]:
@@ -260,11 +264,12 @@ def flattened(
 
 
 def on_process_start(hook: Hook) -> Hook:
-    """Mark a function, also an ``async`` one, that each process of a worker calls before its first task.
+    """Mark a regular or ``async`` function that each worker process calls before its first task.
 
-    It can open connections and load models. If it fails, the process takes no tasks.
+    Use it to open connections and load models. If it fails, the process accepts no tasks.
 
-    Each attempt begins with a copy of the context variables that it has set. All slots share the objects in them.
+    Each attempt starts with a copy of the context variables that this function has set. The objects in those variables
+    are shared by all slots.
     """
     START_HOOKS.append(hook)
     return hook
@@ -323,9 +328,18 @@ class _Origin:
         return is_same_place and self.line > 0 and self.module != other.module
 
 
+def _is_json(payload: bytes) -> bool:
+    """Return true unless an input has invalid syntax. A decoder of a registered type can raise the same errors."""
+    try:
+        json.loads(payload or b"null")
+    except (ValueError, RecursionError) as error:
+        return not isinstance(error, (json.JSONDecodeError, UnicodeDecodeError))
+    return True
+
+
 def _same_kind(kind: str, first: _Origin, second: _Origin) -> ValueError:
     return ValueError(
-        f"{first.module}.{first.name} and {second.module}.{second.name} are both tasks of the kind `{kind}`; "
+        f"{first.module}.{first.name} and {second.module}.{second.name} are both tasks of the type `{kind}`; "
         f'give one of them another name, as in @tenure.task(name="{second.module}.{kind}")'
     )
 

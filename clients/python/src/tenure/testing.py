@@ -62,11 +62,12 @@ def cluster(
 ) -> Iterator[Client]:
     """Start an empty cluster and a worker for these tasks, and yield a client.
 
-    Within the block, each :class:`tenure.Client` that names no cluster uses this one, and so do new programs. The
-    functions run in threads of this process, so that they see its mocks, unless ``processes`` is given. The binary is
-    ``TENURE_BINARY``, or the ``tenure`` of this environment or of ``PATH``.
+    Inside the block, every :class:`tenure.Client` that does not specify a cluster uses this one, and so do programs
+    that you start. Unless you pass ``processes``, the functions run in threads of this process, so they see its mocks.
+    The binary is ``TENURE_BINARY``, or else the ``tenure`` in this Python environment or on ``PATH``.
 
-    The worker offers the ``resources``. By default, it claims to have all that the decorators ask for together.
+    The worker offers ``resources``. By default, it pretends to have everything that the tasks' decorators request,
+    taken together.
     """
     functions = _functions(tasks)
     with ExitStack() as stack:
@@ -85,7 +86,10 @@ def cluster(
 
 
 def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
-    """Return a fixture of pytest that yields the client of :func:`cluster`. It has the name that it is assigned to."""
+    """Return a pytest fixture that yields the client from :func:`cluster`.
+
+    The fixture is named after the variable that you assign it to.
+    """
 
     def tenure_cluster() -> Iterator[Client]:
         with cluster(*tasks, **options) as client:
@@ -97,10 +101,10 @@ def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
 def run(call: Call[T], *, attempts: int = 100_000) -> T:
     """Run ``function.with_args(…)`` in this thread, without a cluster, and return its result or raise its error.
 
-    As on a cluster, a workflow starts from the top after each wait and gets its retries, but no time passes. A failure
-    runs the undo tasks of the steps and the hook. A task without steps runs once. Effects change nothing.
+    As on a cluster, a workflow starts from the top after each wait, and is retried, but no time passes. If it fails,
+    its steps' undo tasks and its failure hook run. A task without steps runs once. Effects are not applied.
 
-    Raises :class:`tenure.Fatal` if a task would pause, or has not ended after so many ``attempts``.
+    Raises :class:`tenure.Fatal` if a task would pause, or has not finished after ``attempts`` attempts.
     """
     with closing(LocalLoop()) as loop:
         result: T = ResumingTask(call, describe(call), loop.finish, attempts=attempts).run()
@@ -108,7 +112,7 @@ def run(call: Call[T], *, attempts: int = 100_000) -> T:
 
 
 async def run_async(call: Call[T], *, attempts: int = 100_000) -> T:
-    """Do the same as :func:`run`, with the ``async`` functions in this event loop and the others in a thread."""
+    """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and others in a thread."""
     loop = asyncio.get_running_loop()
 
     def finish(coroutine: Coroutine[Any, Any, Any]) -> Any:
@@ -124,7 +128,7 @@ async def run_async(call: Call[T], *, attempts: int = 100_000) -> T:
 
 @contextmanager
 def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterator[None]:
-    """Give these signals to each workflow that runs without a cluster during the block. Its other signals time out."""
+    """Provide these signals to every workflow that runs without a cluster in the block. Other signals time out."""
     given = {**(values or {}), **named}
     with mock.patch.dict(inbox.PLAIN, {name: Signal(name, dumps(value)) for name, value in given.items()}):
         yield
@@ -132,9 +136,10 @@ def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterato
 
 @contextmanager
 def sent(name: str, /, *values: Any) -> Iterator[None]:
-    """Queue these signals for each such workflow, as :meth:`tenure.Task.send` does, after those of outer blocks.
+    """Queue these signals for every workflow that runs without a cluster, as :meth:`tenure.Task.send` does.
 
-    Without values, there is one signal with ``None``. The limits of a queue apply.
+    They are queued after the signals of enclosing blocks. Without values, one signal with the value ``None`` is queued.
+    The usual limits on queued signals apply.
     """
     queue = inbox.QUEUED + [Signal(name, dumps(value)) for value in values or [None]]
     inbox.check_queue(queue)
@@ -144,7 +149,10 @@ def sent(name: str, /, *values: Any) -> Iterator[None]:
 
 @contextmanager
 def children(fakes: Mapping[Any, Callable[..., Any]], /) -> Iterator[None]:
-    """Let each such workflow call these functions in place of its children and undo tasks, by kind or by function."""
+    """Replace child tasks and undo tasks with these functions, in every workflow that runs without a cluster.
+
+    Each key is a task type or a task function.
+    """
     by_kind = {kind if isinstance(kind, str) else as_task(kind).kind: fake for kind, fake in fakes.items()}
     with mock.patch.dict(FAKES, by_kind):
         yield

@@ -1,4 +1,4 @@
-"""A worker that an application starts by itself."""
+"""A worker that runs inside an application."""
 
 from __future__ import annotations
 
@@ -20,21 +20,22 @@ from .tasks import SERVED, by_kind
 
 
 class Worker:
-    """Runs the tasks of these functions.
+    """A worker that runs the given task functions.
 
-    Without ``processes``, they run in threads of this process, at most ``slots`` at the same time. Such a function can
-    only be asked to stop. With ``processes``, so many children import the modules of the functions, and each has
-    ``slots`` threads, by default one. A child is renewed after ``max_tasks`` tasks, or above ``max_memory`` bytes.
-    Before a child is killed to stop a function, its other functions get up to ``stop_wait`` seconds to finish.
+    Without ``processes``, the functions run in threads of this process, up to ``slots`` concurrently. The worker can
+    ask such a function to stop, but cannot force it. In this mode, the worker does not capture output or kill programs,
+    and it works with gevent if you apply the monkey patches before you import this package.
 
-    The worker offers the ``resources`` once, for all of its processes. ``gpu_ids`` names its GPUs. Only with
-    ``processes`` does a task get variables such as ``CUDA_VISIBLE_DEVICES``. In a thread, it must read
-    ``tenure.current().gpu_ids``.
+    With ``processes``, the worker starts that many child processes, which import the functions' modules. Each process
+    has ``slots`` threads, one by default. A process is replaced after ``max_tasks`` tasks, or when it uses more than
+    ``max_memory`` bytes. Before a process is killed to stop a function, its other functions get up to ``stop_wait``
+    seconds to finish.
 
-    ``note`` gets lines about the worker and about failures.
+    ``resources`` are totals for all of the worker's processes, and ``gpu_ids`` lists its GPUs. Environment variables
+    such as ``CUDA_VISIBLE_DEVICES`` are set for a task only with ``processes``. A task that runs in a thread must read
+    ``tenure.current().gpu_ids`` instead.
 
-    Without ``processes``, the worker captures no output and kills no programs. It then works with gevent, if the
-    patches precede the import of this package.
+    ``note`` is called with log lines about the worker and about failures.
     """
 
     def __init__(
@@ -79,13 +80,13 @@ class Worker:
         self._forget = weakref.finalize(self, SERVED.pop, id(self))
 
     def stop(self) -> None:
-        """Take no more tasks. :meth:`run` returns when those that run have ended."""
+        """Stop accepting tasks. :meth:`run` returns once the running tasks have finished."""
         self._supervisor.stop()
 
     def run(self) -> None:
         """Run tasks until :meth:`stop` is called.
 
-        In the main thread, SIGTERM and Ctrl-C call it, unless the application has its own handlers for them.
+        In the main thread, SIGTERM and Ctrl-C call :meth:`stop`, unless the application has installed its own handlers.
         """
         if modules.is_loading:
             raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')

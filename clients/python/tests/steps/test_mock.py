@@ -104,7 +104,7 @@ class InThreads(Mocked, cases.InThreads):
         with self.assertLogs("tenure", "WARNING") as logs:
             self.check_order(flows.order, "room")
         assert SEEN["room"] == ["charge"]
-        assert sum("`charge` waits for room: the cluster is full" in line for line in logs.output) == 1
+        assert sum("`charge` waits for free space: the cluster is full" in line for line in logs.output) == 1
 
     def test_a_parent_without_room_for_children_pauses(self) -> None:
         self.answer("/children", FULL)
@@ -123,7 +123,7 @@ class InThreads(Mocked, cases.InThreads):
         self.check_pause(self.client.submit(events.slip, "name"), "", "NameError")
         assert "--restart" not in dict(self.cluster.bodies)["suspend"]["pause"]
         self.answer("/store", None, (413, {"code": "too-large", "detail": "at most 1000 steps"}))
-        self.check_pause(self.client.submit(flows.three, 1), "b", "--restart` begins anew and repeats every step")
+        self.check_pause(self.client.submit(flows.three, 1), "b", "--restart` starts over and repeats every step")
 
     def test_a_race_and_a_retry_pause_on_an_older_node(self) -> None:
         self.answer("/wait", None, (422, {"code": "invalid", "detail": "invalid request: unknown field `of`"}))

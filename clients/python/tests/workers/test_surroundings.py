@@ -159,7 +159,7 @@ class Surroundings(RealCluster):
         (self.folder / "other.py").write_text("import tenure\n@tenure.task\ndef same(): pass")
         (self.folder / "app.py").write_text(IMPORT + "import other")
         assert self.worker("--kind", "same").wait(60) == 1
-        assert "both tasks of the kind `same`" in self.said()
+        assert "both tasks of the type `same`" in self.said()
         self.worker("other", "--kind", "same", "--kind", "wrapped")
         self.until(lambda: "runs same, wrapped for" in self.said())
         assert "uses other.same (line 2), not jobs.same" in self.said()
@@ -170,7 +170,7 @@ class Surroundings(RealCluster):
         (self.folder / "app.py").write_text(f"import gpu, tenure\n{own}")
         self.worker()
         self.until(lambda: "runs monthly for" in self.said())
-        assert "leaves out the imported tasks train;" in self.said()
+        assert "skips the imported tasks train;" in self.said()
         self.worker("--all-tasks")
         self.until(lambda: "runs monthly, train for" in self.said())
 

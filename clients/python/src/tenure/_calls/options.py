@@ -102,7 +102,7 @@ def _jitter(name: str) -> str:
 def _headers(headers: Mapping[str, str]) -> dict[str, str]:
     for name, value in headers.items():
         if not isinstance(name, str) or not isinstance(value, str):
-            raise TypeError(f"names and values of headers are texts, but {name!r} has a `{type(value).__name__}`")
+            raise TypeError(f"header names and values must be strings, but {name!r} has a `{type(value).__name__}`")
     return dict(headers)
 
 

@@ -19,10 +19,10 @@ Errors = Union[type[BaseException], Iterable[type[BaseException]]]
 
 
 class Retry(Exception):
-    """Raised by a task: this attempt has failed, and the next one should start ``after`` a time.
+    """Raise this in a task to fail the attempt, and to choose when the next attempt starts.
 
-    That is a number of seconds, a ``timedelta``, a date, or the text of the HTTP header ``Retry-After``. With ``None``
-    or a text that cannot be read, the backoff applies. The attempt counts against the ``retries`` of the task.
+    ``after`` is a number of seconds, a ``timedelta``, a ``datetime``, or the value of an HTTP ``Retry-After`` header.
+    If it is ``None`` or cannot be parsed, the usual backoff applies. The attempt counts against the task's ``retries``.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ def _text(error: BaseException) -> str:
     try:
         return str(error)
     except Exception:
-        return "its text cannot be shown"
+        return "its message cannot be shown"
 
 
 def _seconds(after: float | timedelta | datetime | None) -> float | None:

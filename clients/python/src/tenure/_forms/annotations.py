@@ -47,7 +47,7 @@ def fitted(value: Any, wanted: Any) -> Any:
     except ValueError:
         raise
     except Exception as error:
-        raise ValueError(f"it is no `{cls.__name__}`: {error}") from error
+        raise ValueError(f"it is not a valid `{cls.__name__}`: {error}") from error
 
 
 @lru_cache(maxsize=1024)

@@ -15,7 +15,7 @@ Resources = Mapping[str, Union[int, str]]
 def amounts_of(resources: Resources) -> dict[str, int]:
     """Return the amounts as numbers. The node checks their names and their upper bound."""
     if not isinstance(resources, Mapping) or not all(isinstance(name, str) for name in resources):
-        raise TypeError(f'`resources` has amounts by name, such as {{"cpus": 4, "memory": "8GiB"}}, not {resources!r}')
+        raise TypeError(f'`resources` must be a dict, such as {{"cpus": 4, "memory": "8GiB"}}, not {resources!r}')
     return {name: _amount(name, value) for name, value in resources.items()}
 
 

@@ -46,10 +46,11 @@ class _Type(NamedTuple):
 def register_type(
     cls: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T], *, name: str | None = None
 ) -> None:
-    """Let values of this class be arguments, results and checkpoints. Callers and workers must both call this.
+    """Allow values of this class as arguments, results and checkpoints. Call this in both callers and workers.
 
-    ``encode`` returns any value that can be sent, and ``decode`` gets that value. ``name`` is stored with the tasks. By
-    default it has the module and the name of the class. Both also serve subclasses without a form of their own.
+    ``encode`` converts an instance to any serializable value, and ``decode`` converts that value back. ``name`` is
+    stored with the tasks, and defaults to the class's module and name. The two functions also apply to subclasses that
+    have no encoding of their own.
     """
     new = _Type(name or name_of(cls), encode, decode)
     others = [other for other, known in _BY_CLASS.items() if known.name == new.name]

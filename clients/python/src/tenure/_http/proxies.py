@@ -62,7 +62,7 @@ def _in_words(answer: Response) -> str:
         return f"{words}, with a redirect to {_quoted(answer.headers['location'].partition('?')[0])}"
     if coding := _coding(answer):
         return f"{words}, compressed with {_quoted(coding)} in spite of `Accept-Encoding: identity`"
-    return f"{words}, with a page of its own" if answer.status < 300 else words
+    return f"{words}, with the proxy's own content" if answer.status < 300 else words
 
 
 def _coding(answer: Response) -> str:

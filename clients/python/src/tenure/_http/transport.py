@@ -232,7 +232,7 @@ class Transport:
                         raise Unavailable(
                             f"no answer from {nodes[place]}: {why}",
                             code="deadline",
-                            hint="check if it was done before you repeat it",
+                            hint="check whether the request took effect before you repeat it",
                             maybe_applied=True,
                         ) from None
                 except TenureError as error:
@@ -368,8 +368,8 @@ class Transport:
         if is_encrypted:
             own.follow_authority()
             if own.tls is None:
-                hint = "name its file with `ca` or TENURE_CA"
-                raise TenureError(f"{node} uses HTTPS, and no certificate authority is set", code="config", hint=hint)
+                hint = "set `ca` or TENURE_CA to the path of the cluster's CA certificate"
+                raise TenureError(f"{node} uses HTTPS, and no CA certificate is set", code="config", hint=hint)
             address = node[len("https://") :] if node.startswith("https://") else node
             return http.client.HTTPSConnection(address, timeout=span, context=own.tls), True
         return http.client.HTTPConnection(node, timeout=span), is_local
@@ -436,7 +436,7 @@ def _remedy(error: Exception) -> str | None:
     """Return the hint for a certificate that was refused."""
     code = error.verify_code if isinstance(error, ssl.SSLCertVerificationError) else None
     if code in _WRONG_TIME:
-        return "compare the clock of this machine with that of the node: they may differ by an hour at most"
+        return "compare this machine's clock with the node's clock: they may differ by an hour at most"
     if code in _UNKNOWN_ISSUER:
         return (
             "if the secret of the cluster was replaced, write the new output of `tenure secret authority` into the "

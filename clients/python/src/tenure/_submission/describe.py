@@ -130,6 +130,4 @@ def pop_options(
 
 
 def _warn(text: str) -> None:
-    warnings.warn(
-        f"{text}; keep them apart, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4
-    )
+    warnings.warn(f"{text}; separate them, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4)

@@ -32,7 +32,7 @@ class Submission:
     kind: str
     args: Sequence[Any]
     kwargs: Mapping[str, Any]
-    #: Texts that each attempt gets in :attr:`tenure.Attempt.headers`. A hook may change them.
+    #: Strings that each attempt receives in :attr:`tenure.Attempt.headers`. A hook may change them.
     headers: dict[str, str]
     way: Way
 
@@ -50,42 +50,43 @@ AttemptHook = TypeVar("AttemptHook", bound=Callable[[Attempt], object])
 
 
 def on_submit(hook: SubmitHook) -> SubmitHook:
-    """Mark a function that gets a :class:`Submission` for each task that this process submits.
+    """Mark a function that is called with a :class:`Submission` for each task that this process submits.
 
-    It sees the context variables of the submitting code. If it raises an error, the task is not submitted.
+    It sees the context variables of the submitting code. If it raises an exception, the task is not submitted.
     """
     _add(SUBMIT_HOOKS, hook, "on_submit")
     return hook
 
 
 def on_submitted(hook: SubmittedHook) -> SubmittedHook:
-    """Mark a function that gets the :class:`Submission` and the id of each single task, once that is recorded.
+    """Mark a function that is called with the :class:`Submission` and the task id once a single task is recorded.
 
-    The task runs in any case, so an error of the function is only logged.
+    The task runs regardless, so an exception from this function is only logged.
 
-    An :class:`tenure.Executor` calls it in its own thread, where it must not wait for a future.
+    A :class:`tenure.Executor` calls the function in the executor's own thread, where it must not wait for a future.
     """
     _add(SUBMITTED_HOOKS, hook, "on_submitted")
     return hook
 
 
 def on_abort(hook: AbortHook) -> AbortHook:
-    """Mark a function that a worker calls if a stop, a crash or a refused result has ended its task for good.
+    """Mark a function that a worker calls when a stop, a crash or a rejected result has ended a task permanently.
 
-    It gets the last :class:`tenure.Attempt` and a :class:`tenure.TaskFailed`. It runs in a thread of its own, perhaps
-    in another process than the attempt. Its error is only logged.
+    It receives the last :class:`tenure.Attempt` and a :class:`tenure.TaskFailed`. It runs in a separate thread,
+    possibly in a different process than the attempt. An exception from it is only logged.
     """
     _add(ABORT_HOOKS, hook, "on_abort")
     return hook
 
 
 def around_attempt(hook: AttemptHook) -> AttemptHook:
-    """Mark a generator that gets the :class:`tenure.Attempt`, and at whose ``yield`` the function of the task runs.
+    """Mark a generator that wraps each attempt. It receives the :class:`tenure.Attempt`.
 
-    It runs in the thread and the context of that function, whose error is raised at the ``yield``. The hook can raise
-    another error, but cannot turn a failure into a result. The hook that was marked first is the outermost.
+    The task function runs at the ``yield``, in the same thread and context, and its exception is raised there. The hook
+    can raise a different exception, but cannot turn a failure into a result. The hook that was registered first is the
+    outermost.
 
-    A function that returns a context manager works, too. An ``async`` generator surrounds only ``async`` functions.
+    A function that returns a context manager also works. An ``async`` generator wraps only ``async`` functions.
     """
     if inspect.iscoroutinefunction(hook):
         raise TypeError(f"{hook!r} needs a `yield`, at which the function of the task runs")

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class Hook:
     """A task for ``on_failure``, with options of :meth:`tenure.Client.submit` such as ``needs``.
 
-    A function or a kind gets a :class:`Failure`. A function in a :class:`Call` gets its own arguments instead.
+    A function or a task type receives a :class:`Failure`. A :class:`Call` receives its own arguments instead.
     """
 
     __module__ = "tenure.batch.hooks"

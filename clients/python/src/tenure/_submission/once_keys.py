@@ -25,7 +25,8 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
             logging.getLogger("tenure").warning("%s", printable(recorded["note"]))
         tell_submitted(new, id)
         return id, None
-    why = printable(f"the once key `{new['once_key']}` belongs to {id} of the kind `{found}`, so `{own}` does not run")
+    key = new["once_key"]
+    why = printable(f"the idempotency key `{key}` belongs to {id} of the type `{found}`, so `{own}` does not run")
     logging.getLogger("tenure").warning("%s", why)
     return id, why
 

@@ -18,7 +18,7 @@ def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType
     """Return the description of an undo task. Its decorator also serves other calls, and may have unfit options."""
     new, chosen = describe(call, options=options, way="undo"), sent_fields(options)
     unfit = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in chosen]
-    return _without(new, unfit, "no undo task can have that")
+    return _without(new, unfit, "undo tasks do not support these options")
 
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:

@@ -63,32 +63,54 @@ def _connect(settings: Mapping[str, str]) -> Transport:
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the options that :func:`run` needs."""
     add = parser.add_argument
-    add("--kind", action="append", help="run only tasks of this kind; can be repeated")
-    add("--all-tasks", action="store_true", help="also run the tasks of all modules that are imported")
+    add("--kind", action="append", help="run only tasks of this type; can be repeated")
+    add("--all-tasks", action="store_true", help="also run the tasks of all imported modules")
     add(
         "--processes", type=_processes, metavar="N", help="number of processes, or `auto` for one per core [default: 1]"
     )
-    add("--slots", type=_count, metavar="N", help="tasks at the same time in each [default: 4, or 1 with --processes]")
-    add("--max-tasks", type=_count, metavar="N", help="renew a process after this many tasks")
+    add("--slots", type=_count, metavar="N", help="concurrent tasks per process [default: 4, or 1 with --processes]")
+    add("--max-tasks", type=_count, metavar="N", help="replace a process after this many tasks")
     add(
-        "--max-memory", type=_size, metavar="SIZE", help="renew a process that has more memory after a task, as in 2GiB"
+        "--max-memory",
+        type=_size,
+        metavar="SIZE",
+        help="replace a process that uses more memory after a task, such as 2GiB",
     )
     add(
         "--stop-wait",
         type=_amount,
         default=STOP_WAIT,
         metavar="SECONDS",
-        help="time for the other tasks of a process before it is killed to stop one [default: %(default)s]",
+        help="time that other tasks get to finish before their process is killed to stop a task [default: %(default)s]",
     )
-    add("--name", help="name in `tenure worker ls` and in histories [default: HOST:PID]")
-    add("--label", type=_label, action="append", default=[], metavar="KEY=VALUE", help="a label that tasks can need")
-    add("-q", "--quiet", action="store_true", help="print no lines for attempts that succeed")
-    add = parser.add_argument_group("resources that the worker offers, for all of its processes together").add_argument
-    add("--cpus", type=_amount, metavar="N", help="number of processors")
-    add("--memory", type=_memory, metavar="SIZE", help="memory, as in 32GiB")
-    add("--gpus", type=_amount, metavar="N", help="number of GPUs: the first of CUDA_VISIBLE_DEVICES, or 0 to N-1")
-    add("--gpu-ids", metavar="IDS", help="ids of the GPUs, as in 2,3")
-    add("--resource", type=_resource, action="append", default=[], metavar="NAME=N", help="an amount of your own")
+    add("--name", help="the worker's name in `tenure worker ls` and in task histories [default: HOST:PID]")
+    add(
+        "--label",
+        type=_label,
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        help="a label that tasks can require; can be repeated",
+    )
+    add("-q", "--quiet", action="store_true", help="do not log successful attempts")
+    add = parser.add_argument_group("resources that the worker offers (totals for all of its processes)").add_argument
+    add("--cpus", type=_amount, metavar="N", help="number of CPUs")
+    add("--memory", type=_memory, metavar="SIZE", help="amount of memory, such as 32GiB")
+    add(
+        "--gpus",
+        type=_amount,
+        metavar="N",
+        help="number of GPUs: the first N in CUDA_VISIBLE_DEVICES, or else 0 to N-1",
+    )
+    add("--gpu-ids", metavar="IDS", help="GPU ids, such as 2,3")
+    add(
+        "--resource",
+        type=_resource,
+        action="append",
+        default=[],
+        metavar="NAME=N",
+        help="a custom resource, such as licence=2; can be repeated",
+    )
 
 
 def _count(text: str) -> int:

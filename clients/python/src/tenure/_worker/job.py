@@ -24,7 +24,7 @@ from .._fork import ending_children
 from .._forms.arguments import is_from_code
 from .._submission.hooks import around, around_async
 from ..attempts import Attempt, Settling
-from ..errors import Fatal
+from ..errors import Fatal, NotJson
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
 from .messages import Done, Failed, Outcome, Start, Suspension
@@ -151,7 +151,7 @@ class Job:
         if self.function is None:
             raise LookupError(f"the modules of the worker have changed, and have no task `{self.start.kind}`")
         if self.start.may_repeat and self.function._declared.get("at_most_once"):
-            text = "%s may run twice: the decorator of `%s` has at_most_once, but the submission has not"
+            text = "%s may run twice: the decorator of `%s` sets at_most_once, but the submission did not"
             logging.getLogger("tenure").warning(text, self.start.task, self.start.kind)
         args, kwargs = self.state.arguments()
         return partial(self.function.function, *args, **kwargs)
@@ -191,6 +191,8 @@ class Job:
 
 
 def _trace(error: BaseException) -> str:
+    if isinstance(error, NotJson):
+        return ""
     # The first frame is ours.
     frames = error.__traceback__ and (error.__traceback__.tb_next or error.__traceback__)
     trace = masked("".join(traceback.format_exception(type(error), error, frames)))

@@ -54,16 +54,16 @@ def find(
         except ValueError as error:
             if kinds or kind in own:
                 raise Unusable(error) from None
-            note(f"leaves out `{kind}`: {error}")
+            note(f"skips `{kind}`: {error}")
     for kind, chosen in found.items():
         for other in filter(chosen._differs_from, marked.get(kind, ())):
-            note(f"has two tasks of the kind `{kind}`, and uses {chosen._origin}, not {other._origin}; rename one")
+            note(f"has two tasks of the type `{kind}`, and uses {chosen._origin}, not {other._origin}; rename one")
     if missing := sorted(set(kinds or ()) - set(found)):
         raise Unusable(f"these modules have no task `{missing[0]}`")
     if not found:
         raise Unusable("no function of these modules is marked with @tenure.task")
     if not kinds and (others := sorted(marked.keys() - wanted)):
-        note(f"leaves out the imported tasks {', '.join(others)}; to run them, name their modules or add --all-tasks")
+        note(f"skips the imported tasks {', '.join(others)}; to run them, name their modules or add --all-tasks")
     return found
 
 
@@ -125,7 +125,7 @@ def _import(name: str) -> ModuleType:
     folder, file = os.path.split(os.path.abspath(name))
     sys.path.insert(0, folder)
     module = importlib.import_module(file[: -len(".py")])
-    imported = getattr(module, "__file__", None) or "a module of Python"
+    imported = getattr(module, "__file__", None) or "a built-in module"
     if os.path.realpath(imported) != os.path.realpath(name):
         raise Unusable(f"{name} has the same name as {imported}; rename it, or give it as package.module")
     return module

@@ -155,7 +155,7 @@ class Registration:
                 raise
             if error.code != "unreachable" and error.message != self._refusal:
                 self._refusal = error.message
-                self._notes.event(f"asks for tasks again: {error}")
+                self._notes.event(f"retries polling for tasks: {error}")
             return not self._is_lost.wait(0.2)
         with self._changed:
             if self.link.moves != moves or self._has_no_lease():
@@ -393,7 +393,7 @@ class Registration:
         if self._has_no_lease() and not is_late:
             return False
         self._renew(asked)
-        self._notes.event(f"goes on at the node at {self.link.node}")
+        self._notes.event(f"has moved to the node at {self.link.node}")
         with self._changed:
             self._changed.notify_all()
         return True

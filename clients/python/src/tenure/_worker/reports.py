@@ -153,7 +153,7 @@ class Reports:
         if failed.delay_ms is None:
             return {}
         if not self._link.registered.get("knows_retries"):
-            self._notes.event(f"{run.start.attempt}: its backoff applies; upgrade the cluster for a delay of its own")
+            self._notes.event(f"{run.start.attempt}: uses its backoff; a custom retry delay needs a newer cluster")
             return {}
         return {"retry_after_ms": failed.delay_ms}
 

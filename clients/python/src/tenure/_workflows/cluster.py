@@ -121,7 +121,7 @@ class ClusterStore:
             if "error_detail" in fields and is_unknown_field(error):
                 return self._change(name, kind, verb, {key: it for key, it in fields.items() if key != "error_detail"})
             if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
-                why = f"the step `{name}` needs cluster version 9; the task goes on after the upgrade of all nodes"
+                why = f"the step `{name}` needs cluster version 9; the task resumes once all nodes are upgraded"
                 raise Suspended(blamed(name, kind), why) from None
             # Another process of the attempt may have used this name since the steps were read.
             if isinstance(error, Conflict):
@@ -146,7 +146,7 @@ class ClusterStore:
                 if needs_upgrade(error) and not _needs_version_9(body or {}):
                     note = "the step waits for an upgrade"
                 elif held is not None and error.code == "quota":
-                    note, shortest, longest = f"the step `{held}` waits for room", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
+                    note, shortest, longest = f"the step `{held}` waits for free space", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
                     refusals = 0
                 else:
                     refusals += not isinstance(error, Unavailable)

@@ -108,7 +108,7 @@ class Operations:
 
     def refuse_after_race(self) -> None:
         if self.loser is not None:
-            raise Mistake(f"the function goes on although it has cancelled the step `{self.loser}`; {_RACES}")
+            raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACES}")
 
     def yields_to(self, error: BaseException | None) -> bool:
         """Return true if an error of the function replaces the ending. A timeout only reports the cancellation."""
@@ -220,7 +220,7 @@ class Operation:
     def _enter(self) -> None:
         if self._outer:
             what = f"the step `{self.name}`" if self.name else "a restart"
-            self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; move it out of that")
+            self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; steps cannot be nested")
             self._outer.mistake.unstored = self._outer.name
             raise self._outer.mistake
         if self._state.ending.stop_at is not None:

@@ -157,7 +157,7 @@ def as_type(name: str, subject: str, value: Any, wanted: Any, source: str, remed
     try:
         return fitted(value, wanted)
     except ValueError as error:
-        remedy = f"correct or remove that to go on with the stored value, or {remedy or rerun(name)}"
+        remedy = f"correct or remove it to resume with the stored value, or {remedy or rerun(name)}"
         raise Suspended(name, f"{subject} does not fit {source}: {error}; {remedy}") from error
 
 

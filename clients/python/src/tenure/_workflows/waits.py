@@ -26,7 +26,7 @@ def source_fields(name: str, sources: Sequence[str], types: Mapping[str, Any]) -
     for source in sources:
         check_name(source)
     if not 0 < len(sources) <= SOURCES_MAX or len({name, *sources}) <= len(sources):
-        raise Mistake(f"the wait `{name}` needs 1 to {SOURCES_MAX} different names beside its own, not {sources}")
+        raise Mistake(f"the wait `{name}` needs 1 to {SOURCES_MAX} distinct names other than its own, not {sources}")
     if unknown := types.keys() - set(sources):
         raise Mistake(f"the wait `{name}` has a type for `{min(unknown)}`, but does not wait for it")
     return {"of": sources}
@@ -39,7 +39,7 @@ def winner_of(record: Record, sources: Collection[str]) -> str | None:
     name = record["name"]
     winner: str = record.get("winner") or name
     if winner not in sources:
-        remedy = f"name it again, or wait anew with `tenure task resume TASK --step {name} --rerun`"
+        remedy = f"name it again, or repeat the wait with `tenure task resume TASK --step {name} --rerun`"
         raise Suspended("", f"`{winner}` has ended the wait `{name}`, and the code does not name it; {remedy}")
     return winner
 

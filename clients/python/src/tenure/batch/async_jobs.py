@@ -21,7 +21,10 @@ A = TypeVar("A")
 
 
 class AsyncJob:
-    """A job, with the methods of :class:`tenure.Job` as coroutines. A cancelled change may still take effect."""
+    """A job, with the methods of :class:`tenure.Job` as coroutines.
+
+    If you cancel a coroutine, its change may still take effect.
+    """
 
     def __init__(self, client: AsyncClient, name: str) -> None:
         self.name = name
@@ -38,7 +41,10 @@ class AsyncJob:
     ) -> range: ...
 
     async def add(self, kind: Any, inputs: Iterable[Any] | None = None, /, **options: Unpack[AddOptions]) -> range:
-        """Add tasks, and return their numbers. Await each call before the next, so that each run has one order."""
+        """Add tasks and return their numbers.
+
+        Await each call before you make the next, so that every run of the program adds the tasks in the same order.
+        """
         arguments = [kind] if inputs is None else [kind, inputs]
         return await self._call(lambda: self._job.add(*arguments, **options))
 
@@ -47,11 +53,11 @@ class AsyncJob:
         return await self._call(self._job.close)
 
     async def configure(self, **settings: Unpack[JobSettings]) -> JobStatus:
-        """Change settings at once. ``None`` restores the default."""
+        """Change the job's settings immediately. ``None`` restores a setting's default."""
         return await self._call(self._job.configure, **settings)
 
     async def pause(self) -> JobStatus:
-        """Start no further task until :meth:`resume`. Tasks that run go on."""
+        """Start no more tasks until :meth:`resume` is called. Running tasks continue."""
         return await self._call(self._job.pause)
 
     async def resume(self) -> JobStatus:
@@ -59,7 +65,7 @@ class AsyncJob:
         return await self._call(self._job.resume)
 
     async def set_priority(self, priority: int) -> JobStatus:
-        """Replace the priority of the unfinished tasks, and of later and retried ones."""
+        """Set the priority of all unfinished tasks, including tasks that are added or retried later."""
         return await self._call(self._job.set_priority, priority)
 
     async def status(self) -> JobStatus:
@@ -67,19 +73,19 @@ class AsyncJob:
         return await self._call(self._job.status)
 
     async def wait(self, timeout: float | None = None) -> JobStatus:
-        """Wait until the job has ended, with or without failures."""
+        """Wait until the job has finished, with or without failures."""
         with Wait() as wait:
             [status] = [status async for status in self._ready(self._job._end(wait, timeout))]
         return status
 
     async def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> AsyncIterator[Any]:
-        """Yield the results in the order of the tasks, each as soon as it is there."""
+        """Yield the results in task order, each as soon as it is available."""
         with Wait() as wait:
             async for result in self._ready(self._job._results(wait, timeout, return_exceptions)):
                 yield result
 
     def tasks(self, *, failed: bool = False) -> AsyncIterator[JobTask]:
-        """Yield all tasks in their order, or only the failed and lost ones."""
+        """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks."""
         return self._ready(self._job.tasks(failed=failed))
 
     async def retry(
@@ -90,11 +96,11 @@ class AsyncJob:
         resources: Resources | None = None,
         **changes: Unpack[Changes],
     ) -> int:
-        """Run the failed and cancelled tasks again, or those with these numbers. Returns how many they are."""
+        """Rerun the failed and cancelled tasks, or the tasks with these numbers. Returns how many will run."""
         return await self._call(self._job.retry, numbers, lost=lost, resources=resources, **changes)
 
     async def cancel(self) -> JobStatus:
-        """Cancel the tasks that have not ended."""
+        """Cancel all unfinished tasks."""
         return await self._call(self._job.cancel)
 
     async def remove(self) -> bool:

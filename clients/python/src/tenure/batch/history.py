@@ -1,4 +1,4 @@
-"""The history: short records of ended tasks, which the nodes keep on disk for longer than the tasks."""
+"""The history: short records of finished tasks, which nodes retain on disk after the tasks have expired."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .._http import Transport, with_query
 
 
 class HistoryFilter(TypedDict, total=False):
-    """The named arguments of :meth:`tenure.Client.history`."""
+    """The keyword arguments of :meth:`tenure.Client.history`."""
 
     task: str | None
     key: str | None
@@ -62,15 +62,15 @@ class PastTask:
 
 @dataclass(frozen=True)
 class HistoryGap:
-    """A time in which tasks may have ended that the history lacks."""
+    """A period for which finished tasks may be missing from the history."""
 
     #: A word such as ``removed`` or ``restart``.
     cause: str
-    #: The cause in words for people.
+    #: A human-readable description of the cause.
     text: str
     #: ``None`` if the gap covers all earlier times.
     since: datetime | None
-    #: ``None`` if the gap lasts.
+    #: ``None`` if the gap has not ended.
     until: datetime | None
 
 
@@ -78,7 +78,7 @@ class HistoryGap:
 class History:
     """The result of a search in the history."""
 
-    #: The task that has ended last comes first.
+    #: The tasks, most recently finished first.
     tasks: tuple[PastTask, ...]
     gaps: tuple[HistoryGap, ...]
     #: True if the search has stopped at its limit, so that earlier tasks may match, too.

@@ -17,7 +17,7 @@ OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 class _FailedTask(TypedDict, total=False):
     """The keys that nodes send from release 0.9.0 on. Those from ``kind`` on are ``None`` if the record is gone."""
 
-    #: True if the run has not failed, but had no worker at the next date of its schedule.
+    #: True if the run has not failed, but still had no worker at the next scheduled time.
     has_no_worker: bool
     kind: str | None
     key: str | None
@@ -31,13 +31,13 @@ class _FailedTask(TypedDict, total=False):
 
 
 class Failure(_FailedTask):
-    """The argument of a hook."""
+    """The description of a failure, which a failure hook receives as its argument."""
 
-    #: A sentence for people.
+    #: A human-readable description of the failure.
     text: str
     schedule: str | None
     job: str | None
-    #: The id of the failed task. Of a job, it is the first one.
+    #: The id of the failed task. For a job, this is its first failed task.
     task: str | None
     error: str
     #: True if the worker of that task was lost, so that it may have run.

@@ -1,4 +1,4 @@
-"""Named jobs: numbered tasks that the cluster runs and keeps without the program that has added them."""
+"""Jobs: named sets of numbered tasks, which keep running after the program that added them has exited."""
 
 from __future__ import annotations
 
@@ -29,10 +29,11 @@ A = TypeVar("A")
 
 
 class Job:
-    """A handle for a job. :meth:`add` creates the job, and the other methods raise :class:`NotFound` until then.
+    """A handle for a job. :meth:`add` creates the job; until then, the other methods raise :class:`NotFound`.
 
-    Each handle numbers its tasks from 1. So a program that runs again resumes the job: the cluster skips the tasks that
-    it has, and refuses different ones. If another client replaces the job, the handle raises :class:`Conflict`.
+    Each handle numbers its tasks from 1, so running the same program again resumes the job: the cluster skips the tasks
+    that it already has, and rejects tasks that differ. If another client replaces the job, the handle raises
+    :class:`Conflict`.
     """
 
     def __init__(self, http: Transport, name: str) -> None:
@@ -67,15 +68,16 @@ class Job:
     ) -> range: ...
 
     def add(self, kind: Any, inputs: Iterable[Any] | None = None, /, **options: Unpack[AddOptions]) -> range:
-        """Add a task for each input, or for each :class:`tenure.Call`, and return their numbers. They start at once.
+        """Add a task for each input or :class:`tenure.Call`, and return the task numbers. Tasks start immediately.
 
-        ``close=True`` also closes the job. ``total`` is the exact number of tasks of all calls together. With either in
-        the first call, the cluster refuses a job that is too large before any task starts.
+        ``close=True`` also closes the job. ``total`` is the exact number of tasks across all calls. If the first call
+        has either argument, the cluster rejects a job that is too large before any task starts.
 
-        The settings of :meth:`configure` hold from the start of a new job. An existing job gets them when it has
-        accepted the tasks. The other options are those of :meth:`tenure.Client.submit`, and the same for the whole job.
+        You can also pass the settings of :meth:`configure`. For a new job, they apply from the start. For an existing
+        job, they apply once it has accepted the tasks. The remaining options are the same as for
+        :meth:`tenure.Client.submit`, and must be identical in all calls for the job.
 
-        Raises :class:`Conflict` if the job has other tasks or options. After any error, the call can be repeated.
+        Raises :class:`Conflict` if the job has different tasks or options. You can repeat the call after any error.
         """
         check_options(options, AddOptions)
         nodes = self._http.place.nodes
@@ -107,16 +109,19 @@ class Job:
             return numbers
 
     def close(self) -> JobStatus:
-        """Declare that this handle has added all tasks, so that the job can end. :class:`Conflict` if it has more."""
+        """Declare that this handle has added all tasks, so that the job can finish.
+
+        Raises :class:`Conflict` if the job has more tasks than this handle has added.
+        """
         with self._adding:
             return self._post("close", {"total": self._added})
 
     def configure(self, **settings: Unpack[JobSettings]) -> JobStatus:
-        """Change settings at once. ``None`` restores the default, and a setting that is not named stays.
+        """Change the job's settings immediately. ``None`` restores a default, and omitted settings are unchanged.
 
-        At most ``max_running`` tasks run at a time. After ``max_failures`` failed or lost tasks, the waiting ones are
-        cancelled. The job stays for the time ``keep`` after its end, by default three days. ``on_failure`` is submitted
-        if it ends with failures.
+        ``max_running`` limits the number of tasks that run concurrently. Once ``max_failures`` tasks have failed or
+        were lost, the waiting tasks are cancelled. ``keep`` is the retention period of the finished job, three days by
+        default. ``on_failure`` is submitted if the job finishes with failures.
         """
         check_options(settings, JobSettings)
         try:
@@ -125,7 +130,7 @@ class Job:
             raise NotFound(error.message, code=error.code, hint="give the settings of a new job to `add`") from None
 
     def pause(self) -> JobStatus:
-        """Start no further task until :meth:`resume`. Tasks that run go on. Needs cluster version 9."""
+        """Start no more tasks until :meth:`resume` is called. Running tasks continue."""
         return self._post("settings", {"set": {"is_paused": True}})
 
     def resume(self) -> JobStatus:
@@ -133,7 +138,7 @@ class Job:
         return self._post("settings", {"set": {"is_paused": False}})
 
     def set_priority(self, priority: int) -> JobStatus:
-        """Replace the priority of the unfinished tasks, and of later and retried ones. Needs cluster version 9."""
+        """Set the priority of all unfinished tasks, including tasks that are added or retried later."""
         return self._post("settings", {"set": {"priority": priority}})
 
     def status(self) -> JobStatus:
@@ -141,21 +146,25 @@ class Job:
         return self._seen(self._http.send("GET", self._target()).json())
 
     def wait(self, timeout: float | None = None) -> JobStatus:
-        """Wait until the job has ended, with or without failures. :class:`TimeoutError` after ``timeout`` seconds."""
+        """Wait until the job has finished, with or without failures.
+
+        Raises :class:`TimeoutError` after ``timeout`` seconds.
+        """
         with Wait() as wait:
             return next(ready(self._end(wait, timeout)))
 
     def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> Iterator[Any]:
-        """Yield the results in the order of the tasks, each as soon as it is there. They stay in the cluster.
+        """Yield the results in task order, each as soon as it is available. The results stay in the cluster.
 
-        A task without a result raises :class:`TaskFailed`, and a stdout that cannot be read another
-        :class:`TenureError`. With ``return_exceptions``, the error is yielded instead. ``timeout`` is for all results.
+        A task without a result raises :class:`TaskFailed`. A command whose stdout cannot be read raises another
+        :class:`TenureError`. With ``return_exceptions``, errors are yielded instead of raised. ``timeout`` applies to
+        all results together.
         """
         with Wait() as wait:
             yield from ready(self._results(wait, timeout, return_exceptions))
 
     def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
-        """Yield all tasks in their order, or only the failed and lost ones. This does not wait for them."""
+        """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks. Does not wait for them."""
         first = 1
         while first:
             page = self._http.send("GET", self._page(first, brief=True, failed=failed)).json()
@@ -171,10 +180,11 @@ class Job:
         resources: Resources | None = None,
         **changes: Unpack[Changes],
     ) -> int:
-        """Run the failed and cancelled tasks again, and return how many they are.
+        """Rerun the failed and cancelled tasks, and return how many will run.
 
-        ``numbers`` chooses at most 1000 ended tasks instead, also with a result. ``lost`` includes tasks that may have
-        run, and were submitted to run at most once. The other options are those of :meth:`tenure.Task.replay`.
+        ``numbers`` instead selects up to 1000 finished tasks, which may include successful tasks. ``lost`` includes
+        lost at-most-once tasks, which may already have run. The other options are the same as for
+        :meth:`tenure.Task.replay`.
         """
         body: dict[str, Any] = {"lost": lost, **({} if numbers is None else {"numbers": list(numbers)})}
         body |= changed_fields(changes, resources)
@@ -188,7 +198,7 @@ class Job:
                 return retried
 
     def cancel(self) -> JobStatus:
-        """Cancel the tasks that have not ended. The results stay, and :meth:`retry` continues the job."""
+        """Cancel all unfinished tasks. Existing results are kept, and :meth:`retry` resumes the job."""
         return self._post("cancel", {})
 
     def remove(self) -> bool:

@@ -23,7 +23,7 @@ NewTask = dict[str, Any]
 
 
 class JobSettings(TypedDict, total=False):
-    """The named arguments of :meth:`tenure.Job.configure`."""
+    """The keyword arguments of :meth:`tenure.Job.configure`."""
 
     max_running: int | None
     max_failures: int | None
@@ -32,7 +32,7 @@ class JobSettings(TypedDict, total=False):
 
 
 class AddOptions(TaskOptions, JobSettings, total=False):
-    """The named arguments of :meth:`tenure.Job.add`."""
+    """The keyword arguments of :meth:`tenure.Job.add`."""
 
     close: bool
     total: int | None
@@ -62,7 +62,7 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
     """Yield the calls for the positional arguments of :meth:`tenure.Job.add`."""
     items = kind if inputs is None else inputs
     if isinstance(items, (set, frozenset)):
-        raise TypeError("a set has another order in each run, so the job could not be resumed; use sorted(…)")
+        raise TypeError("a set's order differs between runs, so the job could not be resumed; use sorted(…)")
     if isinstance(items, (str, bytes, Mapping)) or not isinstance(items, Iterable):
         raise TypeError(f"{_USAGE}, not one `{type(items).__name__}`")
     for item in items:

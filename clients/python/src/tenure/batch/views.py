@@ -1,4 +1,4 @@
-"""Jobs and their tasks, as they were when the cluster answered."""
+"""Snapshots of jobs and their tasks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class JobStatus:
     """The progress and the settings of a job."""
 
     name: str
-    #: The command or the kind of its first task.
+    #: The command or the task type of its first task.
     description: str
     #: ``open``, ``running`` or ``stopping``; at the end ``done``, ``failed`` or ``cancelled``.
     state: str
@@ -24,7 +24,7 @@ class JobStatus:
     has_ended: bool
     #: The reason why the job was cancelled or has stopped.
     message: str | None
-    #: The number of its tasks. Each of them is in one of the next six numbers.
+    #: The number of tasks, which is the sum of the next six counts.
     total: int
     waiting: int
     running: int
@@ -32,25 +32,25 @@ class JobStatus:
     failed: int
     cancelled: int
     lost: int
-    #: The number of tasks that end in a second, if it is known.
+    #: The number of tasks that finish per second, if known.
     per_second: float | None
     time_left: timedelta | None
     created: datetime | None
     ended: datetime | None
-    #: The date at which the ended job is removed with its results.
+    #: The time at which the finished job is removed with its results.
     expires: datetime | None
     max_running: int | None
     max_failures: int | None
     keep: timedelta
-    #: The command or the kind of its failure hook.
+    #: The command or the task type of its failure hook.
     on_failure: str | None
     #: The id of the task that the hook has submitted last.
     last_hook: str | None
-    #: The id of the task whose step has its tasks as children.
+    #: The id of the parent task, if the job holds the child tasks of a step.
     owner: str | None = None
     #: True if no task starts until the job is resumed.
     is_paused: bool = False
-    #: The priority that replaces those of its tasks, if one was set.
+    #: The priority that overrides each task's own priority, if one was set.
     priority: int | None = None
 
 
@@ -66,7 +66,7 @@ class JobTask:
     #: ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``.
     state: str
     attempts: int
-    #: Its command or input in short. ``None`` if the token may not read inputs.
+    #: A summary of its command or input. ``None`` if the token may not read inputs.
     summary: str | None
     #: The reason why it has no result.
     message: str | None

@@ -1,6 +1,7 @@
-"""Tenure in a Django project: add ``"tenure.django"`` to ``INSTALLED_APPS``.
+"""Django integration. To enable it, add ``"tenure.django"`` to ``INSTALLED_APPS``.
 
-The tasks of ``django.tasks`` and of its backport then go to the cluster, and ``manage.py tenure_worker`` runs them.
+Tasks defined with ``django.tasks`` or its backport are then submitted to the cluster, and ``manage.py tenure_worker``
+runs them.
 """
 
 from .._http import Transport

@@ -16,9 +16,9 @@ def guard_real_cluster(http: Transport) -> None:
         return
     immediate, addresses = configured().IMMEDIATE, ", ".join(nodes)
     if immediate or (immediate is None and http.is_default):
-        raise TenureError(f"a test must not give work to the cluster at {addresses}", code="usage", hint=HINT)
+        raise TenureError(f"a test must not submit work to the cluster at {addresses}", code="usage", hint=HINT)
     if immediate is None:  # The test may have started the cluster that it names.
-        warnings.warn(f"a test gives work to the cluster at {addresses}; {HINT}", RuntimeWarning, stacklevel=1)
+        warnings.warn(f"a test submits work to the cluster at {addresses}; {HINT}", RuntimeWarning, stacklevel=1)
 
 
 HINT = (

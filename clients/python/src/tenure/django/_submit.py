@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 def client() -> Client:
-    """Return the client that the project shares. The first call finds the cluster, as :class:`tenure.Client` does."""
+    """Return the project's shared client. The first call finds the cluster, as :class:`tenure.Client` does."""
     return _client(Transport.test_place and Transport.test_place.nodes)
 
 
@@ -39,19 +39,23 @@ def _client(_test_nodes: object) -> Client:
 
 
 def task_of(result: Any, /) -> Task:
-    """Return the task for a ``TaskResult`` or its id, for example to send it a signal. It exists from the commit on."""
+    """Return the task for a ``TaskResult`` or its id, for example to send the task a signal.
+
+    The task exists only once the transaction has committed.
+    """
     return client().task_by_key(once_key_of(getattr(result, "id", result)))
 
 
 def once_key_of(result_id: str) -> str:
-    """Return the once key of the task for a ``TaskResult``."""
+    """Return the idempotency key of the task for a ``TaskResult``."""
     return f"{configured().PREFIX}django#{result_id}"
 
 
 def submit_on_commit(call: Call[Any], /, *, using: str = DEFAULT_DB_ALIAS, **options: Unpack[SubmitOptions]) -> None:
-    """Submit ``function.with_args(…)`` when the transaction on the database ``using`` commits, or at once without one.
+    """Submit ``function.with_args(…)`` when the transaction on the database ``using`` commits.
 
-    The options are those of :meth:`tenure.Client.submit`. The arguments are checked and copied before the commit.
+    Outside a transaction, the task is submitted immediately. The options are the same as for
+    :meth:`tenure.Client.submit`. The arguments are validated and copied before the commit.
     """
     if not isinstance(call, Call):
         raise TypeError(f"{call!r} is not a call; use submit_on_commit(function.with_args(ARGUMENTS), OPTIONS)")

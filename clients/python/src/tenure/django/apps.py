@@ -20,7 +20,7 @@ checks.register(check_options)
 
 
 class TenureConfig(AppConfig):
-    """Makes Tenure the backend for tasks, unless the settings have their own ``TASKS``."""
+    """Makes Tenure the task backend, unless the project's settings define ``TASKS``."""
 
     name = "tenure.django"
     label = "tenure"

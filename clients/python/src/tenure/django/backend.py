@@ -1,7 +1,7 @@
-"""The backend for ``django.tasks`` and for its backport.
+"""The backend for ``django.tasks`` and its backport.
 
-A result needs its id before the transaction commits, and so before the cluster knows the task. The id is therefore
-random, and is part of the once key of the task.
+A result needs an id before the transaction commits, when the cluster does not know the task yet. The id is therefore
+random, and forms part of the task's idempotency key.
 """
 
 from __future__ import annotations
@@ -55,16 +55,16 @@ class TenureBackend(_Base):
 
     @property
     def task_class(self) -> Any:
-        """The class of the tasks that the decorator makes."""
+        """The class of the tasks that Django's decorator creates."""
         return self._interface.Task
 
     def validate_task(self, task: Any) -> None:
-        """Check a task, and declare it. Django calls this for each task that it makes."""
+        """Validate and register a task. Django calls this for each task that it creates."""
         interface_of(task).Backend.validate_task(self, task)
         declare(task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Submit a task when the transaction on the default database commits, or at once without one."""
+        """Submit a task when the transaction on the default database commits, or immediately if there is none."""
         self.validate_task(task)
         refuse_replaced(task)
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
@@ -91,10 +91,10 @@ class TenureBackend(_Base):
         return result
 
     def get_result(self, result_id: str) -> Any:
-        """Return the present state of a task. It exists from the commit until its record expires.
+        """Return the current state of a task. It is available from the commit until the task's record expires.
 
-        ``errors`` and ``started_at`` cover about the last 15 attempts. After a time limit, a crash or a cancellation,
-        the class of the error is :class:`tenure.TaskFailed`. Replays and the runs of schedules have no result here.
+        ``errors`` and ``started_at`` cover roughly the last 15 attempts. After a timeout, a crash or a cancellation,
+        the error's class is :class:`tenure.TaskFailed`. Replays and scheduled runs have no Django result.
         """
         if configured().is_immediate:
             for result in _IMMEDIATE_RESULTS.copy():
@@ -122,7 +122,7 @@ class TenureBackend(_Base):
         return stored_result(DECLARED[path], envelope or envelope_of(DECLARED[path], result_id, [], {}), view)
 
     def save_metadata(self, result_id: str, metadata: Mapping[str, Any]) -> None:
-        """Refuse a feature that only django-tasks 0.11 has."""
+        """Raise an error: metadata, a feature of django-tasks 0.11 only, is not supported."""
         raise NotImplementedError("Tenure stores no metadata; use tenure.current().progress or checkpoint")
 
 

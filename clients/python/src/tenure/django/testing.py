@@ -16,10 +16,10 @@ from ._tasks import known_queues, labels_of, make_functions
 
 @contextmanager
 def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[Client]:
-    """Start an empty cluster and a worker for all tasks of the project, like :func:`tenure.testing.cluster`.
+    """Start an empty cluster and a worker for all of the project's tasks, like :func:`tenure.testing.cluster`.
 
-    The tasks run in threads of this process, so they use the database of the tests. They see only committed data, which
-    needs a ``TransactionTestCase``.
+    The tasks run in threads of this process, so they use the test database. They see only committed data, so use a
+    ``TransactionTestCase``.
     """
     make_functions()
     functions = list(modules.find((), None).values())

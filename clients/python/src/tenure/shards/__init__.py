@@ -1,4 +1,4 @@
-"""Shards: a fixed number of parts, spread evenly over the processes that have joined."""
+"""Shards: a fixed number of partitions that are divided evenly among the processes that have joined."""
 
 from ._membership import ShardMembership
 from ._set import ShardHolder, Shards, ShardSetRow

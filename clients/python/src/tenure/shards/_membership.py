@@ -25,10 +25,11 @@ if TYPE_CHECKING:
 
 
 class ShardMembership:
-    """The membership of this process in a set of shards. A loop over it gets each shard that the cluster grants.
+    """This process's membership in a set of shards. Iterate over it to receive each shard that the cluster grants.
 
-    Leaving its ``with`` block calls :meth:`leave`, and raises :class:`Lost` after a loss that :meth:`next` has not
-    reported. It belongs to the process that has joined. A child of that process can neither end it nor rely on it.
+    Leaving its ``with`` block calls :meth:`leave`, and raises :class:`Lost` if there was a loss that :meth:`next` has
+    not reported. A membership belongs to the process that joined. A forked child process can neither end it nor rely on
+    it.
     """
 
     def __init__(
@@ -66,9 +67,9 @@ class ShardMembership:
         return iter(self.next, None)
 
     def next(self, timeout: float | None = None) -> Shard | None:
-        """Wait for another shard, which the caller must release. Returns ``None`` after the timeout or a leave.
+        """Wait for the next shard, which you must release. Returns ``None`` after the timeout or :meth:`leave`.
 
-        Raises :class:`Lost` if the membership has ended, and all its shards with it. The process can join again.
+        Raises :class:`Lost` if the membership has ended, which also loses all its shards. You can then join again.
         """
         self._check()
         with self._changed:
@@ -81,10 +82,10 @@ class ShardMembership:
             return self._taken[fence]
 
     def run(self, work: Callable[[Shard], object]) -> None:
-        """Call ``work`` for each shard in a thread of its own, and release the shard when it returns.
+        """Call ``work`` for each shard in a separate thread, and release the shard when ``work`` returns.
 
-        This goes on until :meth:`leave`, a loss, or an error of ``work``. Then it revokes all shards, waits for all
-        threads, and raises the loss or the first error.
+        This continues until you call :meth:`leave`, the membership is lost, or ``work`` raises an error. The method
+        then revokes all shards, waits for all threads, and raises the loss or the first error, if any.
         """
         errors: list[BaseException] = []
         threads: set[threading.Thread] = set()
@@ -120,7 +121,8 @@ class ShardMembership:
     def leave(self, timeout: float | None = None) -> bool:
         """Revoke all shards, and wait until they are released or lost.
 
-        Returns false if one is still held after ``timeout`` seconds. The member then leaves with its last release.
+        Returns false if a shard is still held after ``timeout`` seconds. In that case, the member leaves the set when
+        it releases its last shard.
         """
         if not self.session._is_own():
             return True

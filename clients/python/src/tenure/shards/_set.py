@@ -16,7 +16,7 @@ from ._membership import POLL, ShardMembership
 
 
 class Shards:
-    """A set of shards. Each has one holder at a time, with a fence."""
+    """A set of shards. Each shard has one holder at a time, which receives a fencing token."""
 
     def __init__(self, http: Transport, name: str, count: int, memberships: set[ShardMembership]) -> None:
         if not name:
@@ -30,11 +30,14 @@ class Shards:
         self.count = count
 
     def shard_of(self, key: str | bytes) -> int:
-        """Return the shard of a key: its CRC-32C, modulo the number of shards. Text counts as UTF-8."""
+        """Return the shard for a key: the key's CRC-32C modulo the number of shards. Strings are encoded as UTF-8."""
         return _crc32c(key.encode() if isinstance(key, str) else key) % self.count
 
     def join(self, value: str = "", *, ttl: float = 6.0) -> ShardMembership:
-        """Join the set. Others see ``value``, and get the shards if this process is silent for ``ttl`` seconds."""
+        """Join the set. Other clients can read ``value``.
+
+        If this process cannot renew its session for ``ttl`` seconds, its shards move to other members.
+        """
         # The client must not close this session: the membership alone knows if the work has stopped.
         session = Session(self._http, ttl, "python", lambda _: None)
         path = f"{self._path}/members/{session.id}"
@@ -46,13 +49,13 @@ class Shards:
             raise
 
     def holders(self) -> dict[int, ShardHolder]:
-        """Return the holder of each shard that has one."""
+        """Return the holder of each shard that is currently held."""
         return self._holders(self._http.send("GET", self._path).json())
 
     def watch(self, *, timeout: float | None = None) -> Iterator[dict[int, ShardHolder]]:
-        """Yield the present holders, and then those after each change. A short-lived state may be skipped.
+        """Yield the current holders, and then the new holders after each change. Brief states may be skipped.
 
-        With ``timeout``, the iterator ends when nothing has changed for so long.
+        With ``timeout``, the iterator ends once nothing has changed for that long.
         """
         view = self._http.send("GET", self._path).json()
         while view is not None:
@@ -82,7 +85,7 @@ class ShardHolder:
     """The member that holds a shard."""
 
     session: str
-    #: The text with which the member has joined.
+    #: The value that the member passed to ``join``.
     value: str
     fence: int
     #: True if the member was told to stop. It holds the shard until it has done so.
@@ -91,7 +94,7 @@ class ShardHolder:
 
 @dataclass(frozen=True)
 class ShardSetRow:
-    """A set in a list, with its numbers of shards, members, held shards and revoked ones."""
+    """A summary of a set of shards, with its counts of shards, members, held shards and revoked shards."""
 
     name: str
     count: int

@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
 
 class Shard:
-    """A shard that this process holds. The next holder begins only when it is released or lost.
+    """A shard that this process holds. The next holder starts only after the shard is released or lost.
 
-    Leaving its ``with`` block releases it, and raises :class:`Lost` if it may have been lost meanwhile. A holder that
-    has seen the loss is not told again.
+    Leaving its ``with`` block releases it, and raises :class:`Lost` if it may have been lost in the meantime, unless
+    the loss has already been reported to you.
     """
 
     def __init__(self, member: ShardMembership, number: int, fence: int) -> None:
         self._member = member
         #: The number of the shard, counted from zero.
         self.number = number
-        #: A number that is greater than that of every earlier holder. A storage system can refuse lower ones.
+        #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence = fence
         self._revoked = threading.Event()
         self._ended = threading.Event()
@@ -49,14 +49,14 @@ class Shard:
 
     @property
     def valid_for(self) -> float:
-        """The time in seconds for which the shard is certainly held. Zero, for good, if it may be lost."""
+        """The number of seconds for which the shard is guaranteed to be held. Stays zero once it may be lost."""
         left = 0.0 if self._ended.is_set() else self._member._valid_for()
         self._knows_of_end = left == 0.0
         return left
 
     @property
     def is_revoked(self) -> bool:
-        """True if the work must stop. Unless the shard is lost, the holder can still save its work under the fence."""
+        """True if work on the shard must stop. Unless it is lost, you can still save work with its fencing token."""
         return self.valid_for == 0.0 or self._revoked.is_set()
 
     def check(self) -> None:
@@ -65,7 +65,7 @@ class Shard:
             raise Lost(f"shard {self.number} may be lost", code="lost", hint=LOSS_HINT)
 
     def wait_revoked(self, timeout: float | None = None) -> bool:
-        """Wait until the shard shall move or is lost. Returns false after ``timeout`` seconds."""
+        """Wait until the shard is revoked or lost. Returns false after ``timeout`` seconds."""
         self._wait(self._revoked, timeout)
         return self.is_revoked
 
@@ -75,7 +75,10 @@ class Shard:
         return self.valid_for == 0.0
 
     def release(self) -> None:
-        """Tell the cluster that the work has stopped. A shard that was not revoked comes back with a new fence."""
+        """Tell the cluster that work on the shard has stopped.
+
+        If the shard was not revoked, this process receives it again with a new fencing token.
+        """
         self._knows_of_end = True
         self._member._release(self)
 

@@ -33,9 +33,9 @@ def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Su
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
     if isinstance(error, Mistake) and error.is_out_of_steps:
-        remedy = f"`{resume} --restart` begins anew and repeats every step, and `{resume} --result VALUE` ends the task"
+        remedy = f"`{resume} --restart` starts over and repeats every step, and `{resume} --result VALUE` ends the task"
     elif step:
-        remedy = f"its code has run: `{resume} --step {step} --value VALUE` goes on, and `{resume}` runs it again"
+        remedy = f"its code has run: `{resume} --step {step} --value VALUE` continues, and `{resume}` runs it again"
     else:
         remedy = way_out(attempt.task)
     pause = Suspended(step, f"{message_of(error)}; {remedy}", needs_resume=bool(step))

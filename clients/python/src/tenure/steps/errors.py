@@ -1,4 +1,4 @@
-"""The exceptions of steps. The function of a task may catch only the stored failures."""
+"""Exceptions related to steps. A task function may catch only the stored failures."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ if TYPE_CHECKING:
 
 
 class StepFailed(Fatal):
-    """The code of a step has failed for good. Uncaught, it fails the task.
+    """A step's code has failed permanently. If you do not catch this exception, the task fails.
 
-    It is also an instance of the class that the code has raised, and ``__cause__`` is a copy of that error. Each
-    attempt gets the same, so attributes without a JSON form are missing in all of them.
+    It is also an instance of the exception class that the code raised, and ``__cause__`` is a copy of the original
+    exception. Every attempt must see the same exception, so attributes that cannot be serialized as JSON are missing
+    even in the first attempt.
     """
 
     def __init__(self, message: str, *, step: str) -> None:
@@ -26,7 +27,7 @@ class StepFailed(Fatal):
 
 
 class ChildFailed(TaskFailed, StepFailed):
-    """The child of a step has ended without a result."""
+    """A step's child task ended without a result."""
 
     def __init__(self, failure: TaskFailed, *, step: str) -> None:
         self.args, self.__cause__ = failure.args, failure.__cause__
@@ -34,7 +35,10 @@ class ChildFailed(TaskFailed, StepFailed):
 
 
 class Suspended(BaseException):
-    """Ends an attempt whose task waits, pauses or restarts. Catching it changes nothing, but ``finally`` blocks run."""
+    """Ends an attempt because its task waits, pauses or restarts.
+
+    Catching it does not prevent the attempt from ending. ``finally`` blocks run as usual.
+    """
 
     def __init__(
         self,
@@ -49,20 +53,21 @@ class Suspended(BaseException):
         super().__init__(f"the task {event}")
         #: The name of the step. It is empty if no step is the reason.
         self.step = step
-        #: The obstacle, if the task pauses.
+        #: The reason for the pause, if the task pauses.
         self.pause = pause
-        #: The further steps of which each wakes the task.
+        #: Other steps, any of which also wakes the task.
         self.also = also
-        #: True if the paused task does not try again by itself.
+        #: True if the paused task does not try again automatically.
         self.needs_resume = needs_resume
         #: The new ``payload`` and ``headers``, if the task restarts.
         self.restart = restart
 
 
 class StepAborted(BaseException):
-    """Ends an attempt whose step has no stored outcome. The attempt fails with the cause, even if this is caught.
+    """Ends an attempt in which a step failed without a stored outcome.
 
-    Otherwise the next attempt, in which the step may succeed, could take another branch.
+    The attempt fails with the original error, even if you catch this exception. Otherwise, the next attempt, in which
+    the step may succeed, could take a different branch.
     """
 
 

@@ -1,4 +1,4 @@
-"""The methods with which the function of a task runs steps, sleeps, and waits for signals and children."""
+"""The methods that a task function uses to run steps, to sleep, and to wait for signals and child tasks."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class StepRunner:
-    """Runs the code of steps. It is an attempt, or the result of :meth:`tenure.Attempt.with_options`."""
+    """Runs steps. An attempt is a step runner, and so is the result of :meth:`tenure.Attempt.with_options`."""
 
     _step_options: Mapping[str, Any] = {}
 
@@ -42,17 +42,19 @@ class StepRunner:
     ) -> T: ...
 
     def step(self, name: str, function: Any, /, *args: Any, undo: Any = None, **kwargs: Any) -> Any:  # type: ignore[misc]
-        """Call a function, store its value with its effects, and return the value. Later attempts only return it.
+        """Call a function, store its return value together with its effects, and return the value.
 
-        The function runs again if the attempt ends before that, so give :attr:`tenure.Attempt.step_key` to other
-        systems. The value has the types of a result, and at most 256 KiB. It must fit the return annotation, if there
-        is one.
+        Later attempts return the stored value without calling the function. If the attempt ends before the value is
+        stored, the function runs again, so pass :attr:`tenure.Attempt.step_key` to other systems as an idempotency key.
+        The value can have the same types as a task's result, and is limited to 256 KiB. It must match the function's
+        return annotation, if there is one.
 
-        An error that allows no retry is stored, and raises :class:`tenure.StepFailed` in this and every later attempt.
-        Any other error fails the attempt, and the caller cannot catch it, unless the step has its own options.
+        An error that allows no retry is stored, and raises :class:`tenure.StepFailed` in this attempt and all later
+        attempts. Any other error fails the attempt and cannot be caught, unless the step has its own options.
 
-        ``undo`` is a call such as ``refund.with_args(cart)``. It runs if the task ends without a result, even if the
-        step has only begun. Beside it, a type checker accepts named arguments only in a ``functools.partial``.
+        ``undo`` is a compensating call, such as ``refund.with_args(cart)``. It runs if the task ends without a result,
+        even if the step had only started. If you pass ``undo``, a type checker accepts keyword arguments for the
+        function only through ``functools.partial``.
         """
         return blocking(self._workflow().step(name, function, args, kwargs, undo, self._step_options))
 
@@ -75,10 +77,11 @@ class StepRunner:
     ) -> T: ...
 
     async def step_async(self, name: str, function: Any, /, *args: Any, undo: Any = None, **kwargs: Any) -> Any:  # type: ignore[misc]
-        """Do the same as :meth:`step` in an ``async`` function. A function without ``async`` runs in a thread.
+        """The ``async`` variant of :meth:`step`. A step function that is not ``async`` runs in a thread.
 
-        A cancelled step fails the attempt. So catch the failures of branches inside them, or use ``gather`` with
-        ``return_exceptions``. While several steps run, a thread needs the context of its step, as from ``to_thread``.
+        Cancelling a step fails the attempt, so catch the failures of concurrent branches inside each branch, or call
+        ``gather`` with ``return_exceptions``. While several steps are running, a thread must have its step's context.
+        ``asyncio.to_thread`` provides that.
         """
         return await self._workflow().step(name, function, args, kwargs, undo, self._step_options, is_async=True)
 
@@ -93,17 +96,19 @@ class _WithOptions(StepRunner):
 
 
 class StepMethods(StepRunner):
-    """The methods of :class:`tenure.Attempt` for workflows.
+    """The workflow methods of :class:`tenure.Attempt`.
 
-    Each attempt runs the function from the top, and a step that has ended returns its stored outcome. So clocks, random
-    numbers and side effects belong inside steps. A name has 1 to 128 bytes, and is used once in a task. Steps of all
-    kinds may run side by side, as with ``asyncio.gather``, but none runs inside another.
+    Each attempt runs the task function from the top, and a finished step returns its stored outcome. Clocks, random
+    numbers and side effects therefore belong inside steps. A step's name is 1 to 128 bytes long, and must be unique
+    within the task. Steps of any kind can run concurrently, for example with ``asyncio.gather``, but they cannot be
+    nested.
 
-    A wait raises :class:`tenure.Suspended`, which ends the attempt without using a retry. So does a stored value that
-    this code cannot read: the task then pauses, and tries again each minute.
+    A wait raises :class:`tenure.Suspended`, which ends the attempt without using a retry. The same exception is raised
+    if this code cannot read a stored value. The task then pauses, and tries again every minute.
 
-    Without a worker, steps run their code, sleeps end at once, and children run in the calling process. Signals time
-    out, unless :func:`tenure.testing.signals` gives them.
+    If you call the task function directly, without a worker, steps run their code, sleeps end immediately, and child
+    tasks run in the calling process. Waits for signals time out, unless :func:`tenure.testing.signals` provides the
+    signals.
     """
 
     def with_options(
@@ -115,37 +120,39 @@ class StepMethods(StepRunner):
         timeout: float | timedelta | None = None,
         retry_on: Errors | None = None,
     ) -> StepRunner:
-        """Return a runner of steps with their own retries and time limit. The last error is stored, and can be caught.
+        """Return a runner whose steps have their own retries and time limit.
 
-        With any option, the defaults are three retries, a pause that doubles from a second to an hour, and the
-        ``retry_on`` of the task. A try that exceeds ``timeout`` fails with :class:`TimeoutError`. With a ``timeout``,
-        code without ``async`` runs in a thread of its own.
+        The error of the last try is stored, and you can catch it. If you set any option, the others default to three
+        retries, a retry delay that doubles from one second up to one hour, and the task's ``retry_on``. A try that
+        exceeds ``timeout`` fails with :class:`TimeoutError`. With a ``timeout``, a function that is not ``async`` runs
+        in a separate thread.
         """
         options = dict(retries=retries, backoff=backoff, backoff_max=backoff_max, timeout=timeout, retry_on=retry_on)
         return _WithOptions(self, options)
 
     def restart(self, /, *args: Any, **kwargs: Any) -> NoReturn:
-        """End the attempt, and begin the task anew with these arguments, under its id and key.
+        """End the attempt, and start the task over with these arguments. It keeps its id and its idempotency key.
 
-        Its effects are written, its steps and undo tasks are dropped, and running children are cancelled. Signals that
-        it has not taken stay. A child or another task of a job must keep its arguments.
+        The attempt's effects are committed, the task's steps and undo tasks are discarded, and running child tasks are
+        cancelled. Signals that the task has not consumed are kept. A child task, or any other task that belongs to a
+        job, must restart with the same arguments.
         """
         blocking(self._workflow().restart(args, kwargs))
 
     def sleep(self, name: str, duration: float | timedelta) -> None:
-        """Wait for a ``timedelta`` or a number of seconds, at most for a year. The first attempt fixes the end."""
+        """Sleep for a ``timedelta`` or a number of seconds, up to a year. The first attempt fixes the wake-up time."""
         blocking(self._workflow().sleep(name, duration))
 
     async def sleep_async(self, name: str, duration: float | timedelta) -> None:
-        """Do the same as :meth:`sleep` in an ``async`` function."""
+        """The ``async`` variant of :meth:`sleep`."""
         await self._workflow().sleep(name, duration, is_async=True)
 
     def sleep_until(self, name: str, date: datetime) -> None:
-        """Wait until a date. One without a zone is in that of this machine."""
+        """Sleep until a ``datetime``. Without a time zone, it is interpreted as this machine's local time."""
         blocking(self._workflow().sleep(name, date))
 
     async def sleep_until_async(self, name: str, date: datetime) -> None:
-        """Do the same as :meth:`sleep_until` in an ``async`` function."""
+        """The ``async`` variant of :meth:`sleep_until`."""
         await self._workflow().sleep(name, date, is_async=True)
 
     @overload
@@ -166,12 +173,14 @@ class StepMethods(StepRunner):
     def signal(
         self, name: str, timeout: Any = None, *, of: str | None = None, type: Any = Any, default: Any = None
     ) -> Any:
-        """Wait for the value that :meth:`tenure.Task.signal` sends to this name, and return it. It may come earlier.
+        """Wait for the signal with this name, and return the value that :meth:`tenure.Task.signal` sent.
 
-        Returns ``default`` after the ``timeout``, by default after a year. The value must fit the ``type``, or the task
-        pauses. Plain JSON becomes a dataclass, a model, an enum or a date if the type is one.
+        The signal may arrive before the wait starts. Returns ``default`` after ``timeout``, which is one year by
+        default. The value must match ``type``, or the task pauses. If ``type`` is a dataclass, a model, an enum or a
+        date, plain JSON is converted to that type.
 
-        With ``of``, the wait takes the next signal of that name, such as one that :meth:`tenure.Task.send` has queued.
+        With ``of``, the wait consumes the next signal that has the name ``of``, such as a signal that was queued with
+        :meth:`tenure.Task.send`.
         """
         return blocking(self._workflow().signal(name, of, timeout, type, default))
 
@@ -193,7 +202,7 @@ class StepMethods(StepRunner):
     async def signal_async(
         self, name: str, timeout: Any = None, *, of: str | None = None, type: Any = Any, default: Any = None
     ) -> Any:
-        """Do the same as :meth:`signal` in an ``async`` function."""
+        """The ``async`` variant of :meth:`signal`."""
         return await self._workflow().signal(name, of, timeout, type, default, is_async=True)
 
     def first(
@@ -204,10 +213,11 @@ class StepMethods(StepRunner):
         timeout: float | timedelta | datetime | None = None,
         types: Mapping[str, Any] | None = None,
     ) -> First:
-        """Wait for the first of up to 64 sources: names of signals, and results of :meth:`start` and :meth:`timer`.
+        """Wait for the first of up to 64 sources: signal names, and handles from :meth:`start` and :meth:`timer`.
 
-        Every attempt gets the same winner. The other signals stay, and the other children run on. ``types`` has the
-        ``type`` of :meth:`signal` by name. A child that wins without a result raises :class:`tenure.ChildFailed`.
+        Every attempt sees the same winner. The other signals are not consumed, and the other child tasks keep running.
+        ``types`` maps signal names to the ``type`` argument of :meth:`signal`. If the winner is a child task without a
+        result, :class:`tenure.ChildFailed` is raised.
         """
         return blocking(self._workflow().first(name, sources, timeout, types or {}))
 
@@ -219,41 +229,41 @@ class StepMethods(StepRunner):
         timeout: float | timedelta | datetime | None = None,
         types: Mapping[str, Any] | None = None,
     ) -> First:
-        """Do the same as :meth:`first` in an ``async`` function."""
+        """The ``async`` variant of :meth:`first`."""
         return await self._workflow().first(name, sources, timeout, types or {}, is_async=True)
 
     def timer(self, name: str, end: float | timedelta | datetime) -> Started[None]:
-        """Begin a sleep for a duration or until a date, and return without waiting."""
+        """Start a timer for a duration or until a ``datetime``, and return a handle without waiting."""
         return blocking(self._workflow().timer(name, end))
 
     async def timer_async(self, name: str, end: float | timedelta | datetime) -> Started[None]:
-        """Do the same as :meth:`timer` in an ``async`` function."""
+        """The ``async`` variant of :meth:`timer`."""
         return await self._workflow().timer(name, end, is_async=True)
 
     def start(
         self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
     ) -> Started[T]:
-        """Submit a child as :meth:`call` does, and return without waiting."""
+        """Submit a child task as :meth:`call` does, but return a handle without waiting."""
         return blocking(self._workflow().start(name, child, undo, options))
 
     async def start_async(
         self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
     ) -> Started[T]:
-        """Do the same as :meth:`start` in an ``async`` function."""
+        """The ``async`` variant of :meth:`start`."""
         return await self._workflow().start(name, child, undo, options, is_async=True)
 
     def call(self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]) -> T:
         """Run a call such as ``pack.with_args(item)`` as a child task, wait for it, and return its result.
 
-        Raises :class:`tenure.ChildFailed` if it has none. The child is cancelled if this task ends first. ``undo`` is
-        that of :meth:`step`, and the options are those of :func:`tenure.task`.
+        Raises :class:`tenure.ChildFailed` if the child has no result. The child is cancelled if this task ends first.
+        ``undo`` works as in :meth:`step`, and the options are the same as for :func:`tenure.task`.
         """
         return blocking(self._workflow().call(name, child, undo, options))
 
     async def call_async(
         self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
     ) -> T:
-        """Do the same as :meth:`call` in an ``async`` function."""
+        """The ``async`` variant of :meth:`call`."""
         return await self._workflow().call(name, child, undo, options, is_async=True)
 
     @overload
@@ -298,11 +308,11 @@ class StepMethods(StepRunner):
     ) -> list[T | ChildFailed]: ...
 
     def map(self, name: str, kind: Any, inputs: Any = None, /, *, undo: Any = None, **options: Any) -> list[Any]:
-        """Run a child task for each input, or for each :class:`tenure.Call`, and wait until all have ended.
+        """Run a child task for each input or :class:`tenure.Call`, and wait until all of them have finished.
 
-        Returns their results in order, with a :class:`tenure.ChildFailed` for each child that has none. There are at
-        most 100,000. Each attempt must give the same inputs, in any order; others pause the task. The other arguments
-        are those of :meth:`call`.
+        Returns the results in order, with a :class:`tenure.ChildFailed` for each child that has no result. A step can
+        have up to 100,000 children. Every attempt must pass the same inputs, in any order; different inputs pause the
+        task. The other arguments are the same as for :meth:`call`.
         """
         return blocking(self._workflow().map(name, kind, inputs, undo, options))
 
@@ -350,5 +360,5 @@ class StepMethods(StepRunner):
     async def map_async(
         self, name: str, kind: Any, inputs: Any = None, /, *, undo: Any = None, **options: Any
     ) -> list[Any]:
-        """Do the same as :meth:`map` in an ``async`` function."""
+        """The ``async`` variant of :meth:`map`."""
         return await self._workflow().map(name, kind, inputs, undo, options, is_async=True)

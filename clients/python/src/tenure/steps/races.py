@@ -24,7 +24,7 @@ class First(NamedTuple):
 
 
 class Started(Generic[T_co]):
-    """A child or a timer that has begun: see :meth:`tenure.Attempt.start` and :meth:`tenure.Attempt.timer`."""
+    """A handle for a child task or a timer, from :meth:`tenure.Attempt.start` or :meth:`tenure.Attempt.timer`."""
 
     def __init__(self, name: str, workflow: Workflow, read: Callable[[Record], T_co]) -> None:
         #: The name of its step.
@@ -33,9 +33,9 @@ class Started(Generic[T_co]):
         self._read = read
 
     def result(self) -> T_co:
-        """Wait for its end, and return the result of the child or raise :class:`tenure.ChildFailed`."""
+        """Wait for the child task or timer. Returns the child's result, or raises :class:`tenure.ChildFailed`."""
         return blocking(self._workflow.result(self))
 
     async def result_async(self) -> T_co:
-        """Do the same as :meth:`result` in an ``async`` function."""
+        """The ``async`` variant of :meth:`result`."""
         return await self._workflow.result(self, is_async=True)

@@ -1,4 +1,4 @@
-"""The steps of a task, as they were when the cluster answered."""
+"""Snapshots of a task's steps."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ class StepChildren:
     #: The name for :meth:`tenure.Client.job`, which has their results.
     job: str
     total: int
-    #: The number of those that are submitted. Each of them is in one of the next four numbers.
+    #: The number of submitted children, which is the sum of the next four counts.
     submitted: int
     waiting: int
     running: int
     done: int
-    #: The number of those that have ended without a result.
+    #: The number of children that ended without a result.
     failed: int
 
 
@@ -37,18 +37,18 @@ class Step:
     number: int
     #: ``pending``, ``done``, ``failed``, or ``elapsed`` for a sleep that has ended and a signal that has timed out.
     state: str
-    #: False if a client has sent its signal or skipped it, and no attempt has come to it.
+    #: False if a client has sent its signal or skipped it, but no attempt has reached it yet.
     is_reached: bool
     #: The last attempt that has changed it, or zero.
     attempt: int
     began: datetime | None
     ended: datetime | None
-    #: The date at which its wait ends at the latest.
+    #: The latest time at which its wait ends.
     until: datetime | None
     took: timedelta | None
     #: The stored form of :attr:`value`.
     output: bytes
-    #: The error with which its code has failed for good.
+    #: The error with which its code failed permanently.
     error: str | None
     has_undo: bool
     #: The id of its undo task, once that is submitted.
@@ -56,12 +56,12 @@ class Step:
     #: True if that undo task has ended without a result, until a replay of it is done.
     has_failed_undo: bool
     children: StepChildren | None
-    #: The signals and steps for whose first it waits, and the one that has come first.
+    #: For a race, the competing signals and steps, and the winner.
     of: tuple[str, ...] = ()
     winner: str | None = None
     #: The wait that has taken this signal.
     taken_by: str | None = None
-    #: The number of failed tries that its own retries have followed, and the error of the last one.
+    #: The number of failed tries that the step has retried, and the last try's error.
     tries: int = 0
     last_error: str | None = None
     #: True during the backoff before its next try.
@@ -69,7 +69,10 @@ class Step:
 
     @property
     def value(self) -> Any:
-        """The value of its code or its signal, or ``None``. Raises :class:`ValueError` if this process lacks a type."""
+        """The step's return value or signal value, or ``None``.
+
+        Raises :class:`ValueError` if the value contains a type that this process does not know.
+        """
         return value_of(self.output)
 
 

@@ -105,7 +105,7 @@ class WithoutCluster(TestCase):
                     with override_settings(TENURE=setting):
                         self.assertRaisesRegex(tenure.TenureError, "a test must not", route, client)
             self.assertEqual([*real.tasks(), *real.jobs(), *real.schedules.list()], [])
-            self.assertWarnsRegex(RuntimeWarning, "a test gives work", real.submit, tasks.note, 1)
+            self.assertWarnsRegex(RuntimeWarning, "a test submits work", real.submit, tasks.note, 1)
             with override_settings(TENURE={"IMMEDIATE": False}):
                 tenure.Client().submit(tasks.note, 1)
 

@@ -122,7 +122,7 @@ class Stops:
         return blocked
 
     def _wait(self, run: Run, stop: _Stop, neighbour: Run) -> None:
-        text = f"it does not stop; the end of its process waits for {neighbour.start.attempt}"
+        text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
         if stop.notice is None or stop.notice.text != text:
             stop.notice = Progress(run.start.fence, None, text)
             run.owner.write(run, f"[tenure: {text}]\n".encode())

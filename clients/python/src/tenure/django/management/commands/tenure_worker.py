@@ -17,7 +17,7 @@ from ..._tasks import discover, known_queues, labels_of
 class Command(BaseCommand):
     """Runs a worker whose processes set up the project."""
 
-    help = "Runs the tasks of this project: those of django.tasks, and functions that are marked with @tenure.task."
+    help = "Runs this project's tasks: both django.tasks tasks and @tenure.task functions."
 
     #: The module that each child imports.
     _module = "tenure.django._project"
@@ -31,7 +31,7 @@ class Command(BaseCommand):
         super().run_from_argv(argv)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        about = "a queue of django.tasks to serve; can be repeated [default: all that settings and decorators name]"
+        about = "a django.tasks queue to serve; can be repeated [default: all queues in settings and decorators]"
         parser.add_argument("--queue", action="append", metavar="NAME", help=about)
         command.add_options(parser)
 
