@@ -51,7 +51,7 @@ def log_in(browser: Browser, binary: str, secret: Path) -> None:
                 ("rights", "No set of shards"),
                 ("actors", "No singletons"),
                 ("actors/a/b", "No state is stored"),
-                ("actors/a?dead", "role submitter" if role == "observer" else "No dead letters"),
+                ("actors/a?dead", "submitter role" if role == "observer" else "No dead letters"),
             ):
                 browser.go(view)
                 browser.expect(text)

@@ -1,4 +1,4 @@
-"""The page stays short with 1,000 made-up nodes and 1,500 outside workers, and leads to each of them."""
+"""The web UI stays short with 1,000 made-up nodes and 1,500 external workers, and leads to each of them."""
 
 from __future__ import annotations
 

@@ -34,9 +34,9 @@ def filters(browser: Browser, run: str) -> None:
     assert browser.count("tbody tr") == 1
     browser.look("filtered-tasks")
     browser.click("failed")
-    browser.expect("No such tasks")
+    browser.expect("No matching tasks")
     browser.click("Search the history")
-    browser.expect("No such task has ended", "command: a+b rep ✕")
+    browser.expect("No finished task matches", "command: a+b rep ✕")
     browser.click("done")
     browser.expect(run, within="tbody")
 
@@ -55,7 +55,7 @@ def search(browser: Browser, run: str) -> None:
     late = f"new Promise((done) => {{ window.release = () => done(Response.json({{ id: '{run}' }})); }})"
     browser.intercept(":find", f"url.includes('before=7') ? {late} : Response.json({{ id: null, next: 7 }})")
     browser.search("tenure.echo")
-    browser.expect("Searching the history", "Show the tasks of this kind instead")
+    browser.expect("Searching the history", "Show the tasks of this type instead")
     browser.wait("window.release !== undefined")
     browser.run("release()")
     browser.expect(run, within="h1")

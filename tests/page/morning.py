@@ -1,4 +1,4 @@
-"""The page answers the questions of a morning: what failed, what did it print, and where is this key.
+"""The web UI answers the questions of a morning: what failed, what did it print, and where is this key.
 
 Usage: python3 tests/page/morning.py TENURE FOLDER
 

@@ -44,10 +44,10 @@ def usage(browser: Browser, node: str) -> None:
     task = ended(node, send(node, "GET", f"{JOB}/tasks")["tasks"][0]["id"])
 
     browser.go("jobs/measured")
-    browser.expect("Usage", "Median", "Processor time", "Peak memory")
+    browser.expect("Usage", "Median", "CPU time", "Peak memory")
     browser.look("usage-job")
     browser.go(f"tasks/{task}")
-    browser.expect("Processor time", "Peak memory")
+    browser.expect("CPU time", "Peak memory")
     browser.look("usage-task")
     browser.go("jobs")
     send(node, "DELETE", JOB)

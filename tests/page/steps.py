@@ -13,7 +13,7 @@ YEAR_MS = 365 * 86_400_000
 
 
 class Workflow:
-    """A task, and the outside worker that runs its attempts."""
+    """A task, and the external worker that runs its attempts."""
 
     def __init__(self, node: str) -> None:
         self.node = node
@@ -100,7 +100,7 @@ def pause(browser: Browser, order: Workflow) -> None:
     order.begin()
     order.suspend("charge", pause=MARKUP)
     browser.go("overview")
-    browser.expect(f"1 task of the kind order cannot go on; {order.task} is paused", MARKUP, within="#problems")
+    browser.expect(f"1 task of the kind order cannot continue; {order.task} is paused", MARKUP, within="#problems")
     browser.click(f"{order.task} →")
     browser.expect("Why it is paused", MARKUP, "no step is undone", within="main section")
     browser.look("paused-task")

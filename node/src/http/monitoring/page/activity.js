@@ -39,9 +39,10 @@ export function activity(history, { masters, watched_ms: watched }, query) {
       [...SPANS].map(([ms, text]) => chip(text, `#/overview?span=${ms}`, ms === chosen)),
       watched < chosen && h("span", { class: "dim" }, `This node started ${span(watched)} ago.`)),
     !history ? tooOld("show the tasks and writes of the last hour")
-      : history instanceof Error ? remark(`There are no charts: ${history.message}`) : charts(history.samples, width),
+      : history instanceof Error ? remark(`The charts could not be loaded: ${history.message}`)
+      : charts(history.samples, width),
     h("figure", {}, h("figcaption", {}, h("strong", {}, "Masters"),
-      masters.length > 1 && h("a", { href: "#/events?kind=master" }, "Events of the changes")),
+      masters.length > 1 && h("a", { href: "#/events?kind=master" }, "Show the related events")),
     timeline(masters, width), clockScale(width)),
     h("details", {}, h("summary", {}, "Masters as a table"), termTable(masters)));
 }

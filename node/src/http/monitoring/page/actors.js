@@ -18,12 +18,12 @@ export async function actors(context) {
   }
   if (!kind) return kinds(context);
   if (!context.path.every(fitsPath)) {
-    return [h("h1", {}, "Actors"), remark("A browser cannot ask for this name. Use the command line.")];
+    return [h("h1", {}, "Actors"), remark("This name cannot be used in a URL. Use the command line.")];
   }
   if (key) return one(context, kind, key);
   const isDead = query.has("dead");
   return [
-    h("p", {}, h("a", { href: link() }, "← All kinds")),
+    h("p", {}, h("a", { href: link() }, "← All actor types")),
     h("h1", {}, kind),
     h("div", { class: "row" }, chip("actors", link(kind), !isDead), chip("dead letters", `${link(kind)}?dead`, isDead)),
     ...await (isDead ? deadLetters : list)(context, kind),
@@ -52,10 +52,10 @@ async function kinds({ query }) {
   return [
     h("h1", {}, "Actors"),
     section("Durable actors",
-      table(["Kind", "Hosts", "Actors", "Waiting", "Timers", "Dead letters"], kindRows, "No kinds here."),
+      table(["Actor type", "Hosts", "Actors", "Waiting", "Timers", "Dead letters"], kindRows, "No actor types here."),
       pages(link(), query, "kinds", durable.next)),
     section("Singletons",
-      table(["Name", "Node", "Fence", "Hosts", "Waiting"], singletonRows, "No singletons here."),
+      table(["Name", "Node", "Fencing token", "Hosts", "Waiting"], singletonRows, "No singletons here."),
       pages(link(), query, "singletons", single.next)),
   ];
 }
@@ -76,7 +76,7 @@ async function list({ query, go }, kind) {
 
 /** @param {Context} context @param {string} kind */
 async function deadLetters({ query, act }, kind) {
-  if (!may("submitter")) return [remark("Dead letters are shown only to a token with the role submitter or a higher one.")];
+  if (!may("submitter")) return [remark("Viewing dead letters requires the submitter role or a higher role.")];
   const path = `/v1/dead-letters/${enc(kind)}`;
   const page = exact(await readText(`${path}?${range(query.get("after"))}`));
   // Every page with letters names a next one, which may be empty.
@@ -113,7 +113,7 @@ async function one({ act }, kind, key) {
     h("p", {}, h("a", { href: link(kind) }, `← ${kind}`)),
     h("h1", {}, key),
     h("div", { class: "row" }, isStored && may("operator") && button("Remove the actor", remove)),
-    h("section", {}, table(["Host", "Fence", "Shard", "Messages in the mailbox"],
+    h("section", {}, table(["Host", "Fencing token", "Shard", "Messages in the mailbox"],
       [[actor.node ?? noHost(), actor.fence ?? "–", actor.shard, actor.waiting]])),
     section("State", "state" in actor
       ? [remark(`revision ${actor.revision} · version ${actor.version}`), json("State", exact(text).state)]

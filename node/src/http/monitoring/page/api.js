@@ -1,4 +1,4 @@
-// Requests to the cluster. If the node does not answer, the page moves to another one.
+// Requests to the cluster. If the node does not respond, the web UI switches to another node.
 
 /** @typedef {{code?: string, detail?: string, title?: string, message?: string, hint?: string}} Problem */
 /** @typedef {Record<string, string>} Fields */
@@ -11,13 +11,13 @@ const TOKEN = "tenure-token";
 const PATIENCE = 2000;
 /** Additional time for answers that need a search or another node, in milliseconds. */
 const SEARCH = 4000;
-/** Smallest difference between two clocks that the page corrects, in milliseconds. */
+/** Smallest difference between two clocks that the web UI corrects, in milliseconds. */
 const SKEW_MIN = 2000;
 /** The pause after a cached read, as a multiple of its duration. */
 const REST = 50;
 /** Time for which a view waits for an answer that it can do without, in milliseconds. */
 const GRACE = 300;
-/** Maximum number of nodes that the page asks when its node does not answer. */
+/** Maximum number of nodes that the web UI tries when its node does not respond. */
 const OTHERS_MAX = 32;
 
 /** An answer that is an error. */
@@ -32,7 +32,7 @@ export class Refused extends Error {
   }
 }
 
-/** The address of the node that has served the page. Behind a proxy, it may have a path. */
+/** The address of the node that has served the web UI. Behind a proxy, it may have a path. */
 const HOME = new URL("..", import.meta.url).href.slice(0, -1);
 /** The address of the node that answers. */
 let node = HOME;
@@ -123,10 +123,10 @@ export async function ask(path, options = {}) {
       try {
         await moving;
       } catch {
-        throw new Refused(0, "no node answers");
+        throw new Refused(0, "no node responds");
       }
     }
-    if (!isRead) throw new Refused(0, "the node did not answer, so the change may or may not have been made");
+    if (!isRead) throw new Refused(0, "the node did not respond, so the change may or may not have been made");
     response = await send(node, path, options);
   }
   compareClocks(response);
@@ -149,7 +149,7 @@ function compareClocks(response) {
 /**
  * Reads a document. The node answers from its own state, so this works without a master, too.
  * @param {string} path
- * @param {number} [wait] the time limit for the node, in milliseconds; 0 if it must answer at once
+ * @param {number} [wait] the time limit for the node, in milliseconds; 0 if it must respond immediately
  * @returns {Promise<any>}
  */
 export const read = async (path, wait) => JSON.parse(await readText(path, wait));
@@ -248,7 +248,7 @@ export async function readAccess() {
 }
 
 /**
- * Remembers the nodes to which the page can move.
+ * Remembers the nodes to which the web UI can switch.
  * @param {any[]} members
  * @param {string} id the id of the cluster
  */

@@ -1,4 +1,4 @@
-// The frame of the page: navigation, search, refresh, messages and the token.
+// The frame of the web UI: navigation, search, refresh, messages and the token.
 
 import { actors } from "./actors.js";
 import * as api from "./api.js";
@@ -26,7 +26,7 @@ import { workers } from "./workers.js";
  * @property {typeof act} act runs an action and tells its result
  * @property {(address: string) => void} go opens another view
  * @property {(address: string) => undefined} redirect replaces this view with another, unless the user has left it
- * @property {() => Promise<void>} refresh shows the view again at once
+ * @property {() => Promise<void>} refresh shows the view again immediately
  */
 /** @typedef {(context: Context) => Promise<import("./dom.js").Parts>} View */
 
@@ -34,7 +34,7 @@ import { workers } from "./workers.js";
 const VIEWS = {
   overview: ["Overview", overview], tasks: ["Tasks", tasks], history: ["History", history], jobs: ["Jobs", jobs],
   workers: ["Workers", workers], keys: ["Keys", keys], rights: ["Locks", rights], actors: ["Actors", actors],
-  schedules: ["Schedules", schedules], kinds: ["Kinds and limits", kinds], events: ["Events", events],
+  schedules: ["Schedules", schedules], kinds: ["Task types", kinds], events: ["Events", events],
   search: ["Search", search],
 };
 /** Shortest time between two refreshes, in milliseconds. */
@@ -86,7 +86,7 @@ async function act(done, action) {
 /** Shows the messages above the view. @param {string} [problem] */
 function notify(problem) {
   const moved = api.hasMoved() &&
-    h("p", { class: "odd" }, `⚠ ${location.host} did not answer. This page now reads from ${api.where()}. `,
+    h("p", { class: "odd" }, `⚠ ${location.host} did not respond. The web UI is reading from ${api.where()}. `,
       h("a", { href: api.address() }, "Open it there"));
   const result = Date.now() - told.at < (told.isBad ? FAILED_FOR : TOLD_FOR) &&
     h("p", { class: told.isBad ? "bad" : "good" }, `${told.isBad ? "✕" : "✓"} ${told.text}`);

@@ -11,7 +11,7 @@ import { badge, span } from "./words.js";
  * @typedef {object} Attempt
  * @property {number} number counted from 1
  * @property {string} node the id of its node
- * @property {string} worker the name of its node, and that of its outside worker
+ * @property {string} worker the names of its node and its external worker
  * @property {number} from cluster time in milliseconds
  * @property {number | null} until null while it runs; the same as `from` if it was suspended, at an unknown time
  * @property {string} state a key of `LOOKS`

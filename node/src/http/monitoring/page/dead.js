@@ -18,7 +18,7 @@ import { badge, counted, number, shortened, span } from "./words.js";
  */
 
 export const LOST_WARNING = "A lost task may have run already, and was submitted to run at most once.";
-const ORDER_WARNING = "Replay the tasks that they need first. Otherwise they run without those results.";
+const ORDER_WARNING = "Replay their dependencies first. Otherwise these tasks run without those results.";
 
 /** Returns true if the client may replay tasks of this kind. @param {string} kind */
 export const mayReplay = (kind) => may(kind === "exec" ? "operator" : "submitter") && kind.startsWith(own().prefix);
@@ -59,11 +59,11 @@ export async function deadGroups(context, kind) {
     running && status(running),
     h("section", {},
       h("h2", {}, groups.length || next ? `${total} in ${counted(groups.length, "group")}` : "No dead tasks"),
-      remark("A task is dead if it failed for good or was lost, until it is replayed or its record expires."),
+      remark("Tasks that failed permanently or were lost stay here until they are replayed or expire."),
       h("ul", { class: "items" }, items),
       pages("#/tasks", query, "from", from + GROUPS_MAX < groups.length ? String(from + GROUPS_MAX) : null),
       next && h("p", { class: "odd" }, `⚠ These are the dead tasks up to ${next}. `,
-        h("a", { href: address("tasks", { state: "dead", kind, after: next }) }, "Show later ones"))),
+        h("a", { href: address("tasks", { state: "dead", kind, after: next }) }, "Show later tasks"))),
   ];
 }
 
@@ -149,7 +149,7 @@ const status = (replay) => h("section", { class: "row spread" },
 /** @param {Replay} replay */
 const outcome = ({ total, replayed, expired, leftOut }) => `${number(replayed)} of ${counted(total, "task")} replayed` +
   (expired ? `; ${number(expired)} no longer on record` : "") +
-  (leftOut ? `; ${number(leftOut)} left out: replay the parent of a child, and a closing task later` : "");
+  (leftOut ? `; ${number(leftOut)} skipped: for a child, replay its parent; for a closing task, try later` : "");
 
 /**
  * Asks the user, and replays the tasks that the group had when it was shown.
@@ -158,7 +158,7 @@ const outcome = ({ total, replayed, expired, leftOut }) => `${number(replayed)} 
  */
 async function start({ act, refresh }, { kind, state, needs_others: needsOthers, tasks }) {
   const warning = state === "lost" ? LOST_WARNING : needsOthers ? ORDER_WARNING : "";
-  if (running || !confirm(`Replay ${counted(tasks.length, "task")} of the kind ${kind}? ${warning}`)) return;
+  if (running || !confirm(`Replay ${counted(tasks.length, "task")} of type ${kind}? ${warning}`)) return;
   const replay = { total: tasks.length, replayed: 0, expired: 0, leftOut: 0, isStopped: false };
   running = replay;
   void refresh();

@@ -42,7 +42,7 @@ export async function events({ query, go }) {
     form({ kind, node, text }, go),
     gap && h("p", { class: "odd" }, `⚠ Events up to ${gap} may be missing.`),
     h("section", { class: "events" },
-      table(["Event", "Kind", "Node", "When", "Date"], shown.map(row), "No such events."),
+      table(["Event", "Type", "Node", "When", "Date"], shown.map(row), "No matching events."),
       remark(`${number(found.length)} of ${counted(known.length, "event")}${isComplete ? "" : " so far"}.`),
       pages("#/events", query, "before", next)),
   ];
@@ -82,7 +82,7 @@ function form({ kind, node, text }, go) {
   const apply = (/** @type {Event} */ event) =>
     go(address("events", { kind: field(event, "kind"), node: field(event, "node"), text: field(event, "text") }));
   return h("form", { class: "row", role: "search", onsubmit: apply, onchange: apply },
-    h("label", {}, "Kind", select("kind", kind, known.flatMap(({ name }) => [name.split(".")[0], name]))),
+    h("label", {}, "Type", select("kind", kind, known.flatMap(({ name }) => [name.split(".")[0], name]))),
     h("label", {}, "Node", select("node", node, known.map(({ label }) => label ?? ""))),
     h("label", {}, "Text", h("input", { name: "text", value: text, placeholder: "t42 or timeout" })),
     h("button", {}, "Filter"),

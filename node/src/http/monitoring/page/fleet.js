@@ -1,4 +1,4 @@
-// Long lists of nodes or outside workers: counts first, then those that need attention, with filters and pages.
+// Long lists of nodes or external workers: counts first, then those that need attention, with filters and pages.
 
 import { address, byId, chip, field, h, pages, remark } from "./dom.js";
 import { number } from "./words.js";
@@ -25,7 +25,7 @@ export function nodeRows(members) {
   });
 }
 
-/** Returns the row of an outside worker. @param {any} item @returns {Row} */
+/** Returns the row of an external worker. @param {any} item @returns {Row} */
 export const workerRow = (item) =>
   ({ item, name: item.name, states: [item.is_drained ? "drained" : item.slots ? "alive" : "closed"], isVoter: false });
 
@@ -62,7 +62,8 @@ export function select(all, { query, go }, view, list) {
     if (target instanceof HTMLAnchorElement) byId(list).scrollIntoView();
   };
   const below = h("div", { onclick: rewind },
-    end > 0 && remark(`${number(start + 1)} to ${number(end)} of ${number(found.length)}. Those that need attention are first.`),
+    end > 0 && remark(`${number(start + 1)} to ${number(end)} of ${number(found.length)}. ` +
+      `Any that need attention come first.`),
     pages(`#/${view}`, query, `${list}-from`, end < found.length ? String(end) : null));
   return { rows: found.slice(start, end), above, below };
 }

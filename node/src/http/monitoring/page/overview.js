@@ -26,7 +26,7 @@ const checked = new Cached(3000, 10_000);
 /** @type {import("./app.js").View} */
 export async function overview(context) {
   const { status, members, query } = context;
-  // A change of the master or of a voter is a reason to check at once. Among many workers, one always changes.
+  // A change of the master or of a voter is a reason to check immediately. Among many workers, one always changes.
   const seats = members.filter((member) => member.role !== "member");
   const health = [status.master_is_fresh, ...seats.map((member) => member.state)].join();
   const [found, history, terms, failed, jobs] = await Promise.all([
@@ -69,7 +69,7 @@ function problems(found) {
   return box(listed.some(({ severity }) => severity === "critical") ? "alarm" : "caution",
     h("h2", {}, listed.length ? counted(listed.length + omitted, "problem") : "Some checks were not completed"),
     h("ul", { class: "items" }, listed.map(item)),
-    omitted > 0 && remark(`Not listed: ${number(omitted)} more of the same sorts.`),
+    omitted > 0 && remark(`Not listed: ${number(omitted)} more of the same types.`),
     unchecked.map((text) => warning(`Not checked: ${text}`)));
 }
 
@@ -89,7 +89,7 @@ function target({ code, subject, task }) {
     case "no-master": case "master-changes": case "nodes-down": return ["Events", "#/events"];
     case "voter-down": case "disk": case "certificate": return ["Its events", address("events", { node: subject })];
     case "quota": return ["Keys", "#/keys"];
-    case "backlog": case "paused": case "draining": return ["Kinds", "#/kinds"];
+    case "backlog": case "paused": case "draining": return ["Task types", "#/kinds"];
     case "schedule-skips": return ["Schedules", "#/schedules"];
     case "failing-schedule": return ["Its runs", `#/schedules/${enc(subject)}`];
     case "held-tasks": return ["Held tasks", "#/tasks?state=held"];

@@ -32,7 +32,7 @@ const cache = new Map();
  * @returns {Promise<Input>}
  */
 export async function inputOf(id, kind) {
-  if (!may("submitter")) return { text: "", note: "Inputs need a token with the role submitter or a higher one." };
+  if (!may("submitter")) return { text: "", note: "Viewing inputs requires the submitter role or a higher role." };
   try {
     const input = cache.get(id) ?? await readInput(id, kind);
     if (cache.size >= CACHED_MAX) cache.clear();
@@ -59,7 +59,7 @@ async function readInput(id, kind) {
 function readable(id, kind, { input, input_encoding: encoding }) {
   if (!input) return { text: "", note: "The input is empty." };
   if (input.length > TEXT_MAX) {
-    const note = `This is the beginning (${encoding}). See all with \`tenure task get ${id} -o wide\`.`;
+    const note = `Only the beginning is shown (${encoding}). Read the rest with \`tenure task get ${id} -o wide\`.`;
     return { text: input.slice(0, TEXT_MAX), note };
   }
   if (encoding === "base64") return { text: input, note: "The input is not text, so it is shown as base64." };
@@ -74,8 +74,8 @@ function command(raw) {
     .map(([name, value]) => `${quoted(name)}=${quoted(String(value))}`);
   const pipe = typeof stdin === "string" ? [`printf %s ${quoted(stdin)} |`]
     : typeof bytes === "string" ? [`echo ${quoted(bytes)} | base64 -d |`] : [];
-  const note = typeof folder === "string" ? `In the folder \`${folder}\`.`
-    : typeof (preferred ?? home) === "string" ? `In the folder \`${preferred ?? home}\`, if the node has it.`
+  const note = typeof folder === "string" ? `In the directory \`${folder}\`.`
+    : typeof (preferred ?? home) === "string" ? `In the directory \`${preferred ?? home}\`, if the node has it.`
     : undefined;
   return { text: [...pipe, ...variables, ...words.map(quoted)].join(" "), note, raw };
 }

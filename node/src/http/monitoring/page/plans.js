@@ -31,7 +31,7 @@ export async function schedules({ path: [chosen], query, act }) {
   return [
     h("h1", {}, "Schedules"),
     h("section", {},
-      table(["Name", "Kind", "Dates", "Next", "Last task", "Skipped", "Action"], rows, "There is no schedule.")),
+      table(["Name", "Task type", "When", "Next", "Last task", "Skipped", "Action"], rows, "There are no schedules.")),
   ];
 }
 
@@ -44,9 +44,9 @@ async function oneSchedule(name, query) {
     h("h1", {}, name),
     schedule === null && remark("There is no such schedule."),
     schedule && h("section", {}, facts([
-      ["Kind", [schedule.kind, command(schedule.command)]],
+      ["Task type", [schedule.kind, command(schedule.command)]],
       ["Asks for", askedAmounts(schedule.options)],
-      ["Dates", dates(schedule)],
+      ["When", dates(schedule)],
       ["Next", next(schedule)],
       ["Last success", [moment(schedule.last_success), failing(schedule)].flat()],
       ["Skipped", schedule.skipped && skipped(schedule)],
@@ -68,8 +68,8 @@ const failing = ({ failures_in_a_row: count = 0 }) =>
 
 /** @type {Record<string, string>} The reasons why a schedule skips a date. */
 const SKIPS = {
-  overlap: "the last task had not ended", missed: "the cluster was down or full, or its clock jumped",
-  draining: "the kind was draining",
+  overlap: "the previous run had not finished", missed: "the cluster was down or full, or its clock jumped",
+  draining: "the task type was draining",
 };
 
 /** @param {{skipped: number, skipped_by?: Record<string, number>}} schedule */
@@ -94,11 +94,11 @@ export async function kinds({ act }) {
     ];
   });
   return [
-    h("h1", {}, "Kinds and limits"),
-    section("Kinds of task",
-      table(["Kind", "State", "Waiting", "Running", "Nodes", "Action"], rows, "No node runs tasks.")),
+    h("h1", {}, "Task types and limits"),
+    section("Task types",
+      table(["Task type", "State", "Waiting", "Running", "Nodes", "Action"], rows, "No node runs tasks.")),
     section("Limits",
-      table(["Name", "At once", "Starts", "Running", "Waiting"], limits.map(limited), "There is no limit.")),
+      table(["Name", "Concurrency", "Starts", "Running", "Waiting"], limits.map(limited), "There are no limits.")),
   ];
 }
 

@@ -1,4 +1,4 @@
-// Locks, elections and the other rights: who holds them, with which fence, and who waits.
+// Locks, elections and the other primitives, with their holders, fencing tokens and waiters.
 
 import { enc, read } from "./api.js";
 import { chip, h, section, table } from "./dom.js";
@@ -42,7 +42,8 @@ export async function rights(context) {
       chip(word || "all", link({ kind: word }), word === chosen))),
     name && only && await holders(only, name, who),
     chosen !== "shards" &&
-      h("section", {}, table(["Name", "Kind", "Holder", "Fence", "Waiting", "Items"], rows, "None is in use.")),
+      h("section", {},
+        table(["Name", "Type", "Holder", "Fencing token", "Waiting", "Items"], rows, "Nothing is in use.")),
     ...(only ? [] : await shards(context, who)),
   ];
 }
@@ -51,10 +52,10 @@ export async function rights(context) {
 async function holders(kind, name, who) {
   const right = await read(`/v1/${PATHS[kind]}/${enc(name)}?waiters`);
   return section(`${kind} ${name}`,
-    table(["Holder", "Fence", "Claim", "Value"], right.holders.map((/** @type {any} */ holder) =>
+    table(["Holder", "Fencing token", "Claim", "Value"], right.holders.map((/** @type {any} */ holder) =>
       [who(holder.session), holder.fence, holder.claim, holder.value || "–"]), "No client holds it."),
     table(["Waits", "For at least", "Claim"], (right.waiters ?? []).slice(0, WAITERS).map((/** @type {any} */ waiter) =>
-      [who(waiter.session), span(waiter.waited_ms), waiter.claim]), `${right.waiting} claims wait.`),
-    right.waiting > WAITERS && h("p", {}, `${right.waiting} claims wait in all.`),
+      [who(waiter.session), span(waiter.waited_ms), waiter.claim]), `${right.waiting} claims are waiting.`),
+    right.waiting > WAITERS && h("p", {}, `${right.waiting} claims are waiting in total.`),
     right.outcome !== undefined && h("pre", {}, right.outcome));
 }

@@ -1,4 +1,4 @@
-// Sets of shards, and the members that hold them. They are part of the view of the rights.
+// Sets of shards, and the members that hold them. They are part of the view of the locks.
 
 import { Refused, enc, fitsPath, read } from "./api.js";
 import { h, pages, remark, section, table } from "./dom.js";
@@ -24,7 +24,7 @@ export async function shards({ query, status }, who) {
   try {
     return await Promise.all([name && members(name, who), sets(query)]);
   } catch (error) {
-    // The other rights stay visible.
+    // The other primitives stay visible.
     if (error instanceof Refused) return [section("Shards", remark(error.message))];
     throw error;
   }
@@ -42,13 +42,14 @@ async function sets(query) {
 
 /** @param {string} name @param {(id: string) => string} who */
 async function members(name, who) {
-  if (!fitsPath(name)) return remark("A browser cannot ask for this name. Use the command line.");
+  if (!fitsPath(name)) return remark("This name cannot be used in a URL. Use the command line.");
   const set = await read(`/v1/shards/${enc(name)}`);
   const rows = set.members.map((/** @type {any} */ member) => [
     [who(member.session), " ", member.is_draining && badge("draining")], member.value || "–", numbers(member.grants),
     numbers(member.grants.filter((/** @type {any} */ grant) => grant.is_revoked)), fences(member.grants),
   ]);
-  return section(`shards ${name}`, table(["Member", "Value", "Holds", "Revoked", "Fences"], rows, "It has no members."));
+  return section(`shards ${name}`,
+    table(["Member", "Value", "Holds", "Revoked", "Fencing tokens"], rows, "This set has no members."));
 }
 
 /** Returns the numbers of these shards, such as `0–3, 7`. @param {any[]} grants */

@@ -50,7 +50,7 @@ const opened = new Cached(60_000, 60_000);
 export async function stepsOf(task, query) {
   const all = await listed.read([task.id, task.state, task.attempts, task.step_count].join(), () => readSteps(task.id))
     .catch((/** @type {Error} */ error) => error);
-  if (all instanceof Error) return section("Steps", remark(`They could not be read: ${all.message}`));
+  if (all instanceof Error) return section("Steps", remark(`The steps could not be read: ${all.message}`));
   const starts = Array.from({ length: Math.ceil(all.length / PAGE) }, (_, place) => place * PAGE);
   const start = starts.find((one) => String(one + 1) === query.get("steps")) ?? starts.at(-1) ?? 0;
   const shown = all.slice(start, start + PAGE);
@@ -205,7 +205,7 @@ export function standing({ waits_for: step, pause }) {
 export function waitActions({ id, waits_for: step, pause }, act) {
   if (!may("submitter")) return null;
   const path = `/v1/tasks/${enc(id)}`;
-  const resume = () => confirm(`Resume ${id}? The code of a step without a stored value runs again.`) &&
+  const resume = () => confirm(`Resume ${id}? Steps without a stored value will run again.`) &&
     act(`${id} is resumed`, () => change("POST", `${path}/resume`, {}));
   if (pause) return h("div", { class: "row" }, button("Resume the task", resume));
   if (!step || step.children) return null;
@@ -217,7 +217,7 @@ export function waitActions({ id, waits_for: step, pause }, act) {
   const send = (event) => {
     const given = field(event, "value");
     const warning = parsed(given) === undefined ? " It is not JSON, which handlers in Rust and Python need." : "";
-    return confirm(`Send the signal ${name}? A value that the task has read is final.${warning}`) &&
+    return confirm(`Send the signal ${name}? Its value cannot be changed once the task has read it.${warning}`) &&
       act(`the signal ${name} is sent`, () => change("POST", `${path}/signals/${enc(name)}`, { value: given }));
   };
   if (kind !== "signal" || step.of || !fitsPath(name)) return h("div", { class: "row" }, skip);

@@ -95,10 +95,10 @@ const effort = (task, now) => (task.attempts > 1 || attemptsOf(task).at(-1)?.sta
 function action({ id, kind, state, is_final: isFinal, is_held: isHeld, replay, replay_of: original, ...task }, act) {
   if (!may("submitter")) return null;
   const cancel = () => confirm(`Cancel ${id}?`) && act(`${id} is cancelled`, () =>
-    change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled on the page" }));
+    change("POST", `/v1/tasks/${enc(id)}/cancel`, { reason: "cancelled in the web UI" }));
   const again = () => (state !== "lost" || confirm(`Replay ${id}? ${LOST_WARNING}`)) &&
     act(`${id} is replayed`, () => change("POST", "/v1/tasks:replay", { tasks: [id] }));
-  const release = () => confirm(`Release ${id}? If the lost cluster has run it, it runs twice.`) &&
+  const release = () => confirm(`Release ${id}? If the lost cluster already ran it, it will run twice.`) &&
     act(`${id} is released`, () => change("POST", "/v1/held-tasks:release", { tasks: [id] }));
   if (isHeld && may("operator")) {
     return h("div", { class: "row" }, button("Release the task", release), button("Cancel the task", cancel));
@@ -116,7 +116,7 @@ async function reasons(task) {
   if (obvious.includes(task.state) && !task.is_closing && (task.state === "done" || !task.step_count)) return [];
   /** @type {{reasons: {code?: string, text: string}[]}} */
   const found = await read(`/v1/tasks/${enc(task.id)}/explain`)
-    .catch((error) => ({ reasons: [{ text: `the node gives no explanation: ${error.message}` }] }));
+    .catch((error) => ({ reasons: [{ text: `the node could not explain it: ${error.message}` }] }));
   return found.reasons.filter(({ code = "" }) => !obvious.includes(code))
     .map(({ text }) => plain(task.message ? text.replace(`: ${task.message}`, "") : text));
 }
@@ -166,10 +166,12 @@ function result({ id, kind, output: whole = "", output_encoding: wholeEncoding }
   const shown = exit ? coloured : block;
   return section("Result",
     text ? shown("Result", indented(text.slice(0, TEXT_MAX))) : remark("The result is empty."),
-    exit && !!exit.cut && remark(exit.stdout_file ? `This is the end. See all with \`tenure task wait ${id}\`.`
-      : `The output is cut. \`tenure task get ${id}\` says what is missing.`),
+    exit && !!exit.cut && remark(exit.stdout_file
+      ? `Only the end is shown. Read the rest with \`tenure task wait ${id}\`.`
+      : `The output is truncated. \`tenure task get ${id}\` says what is missing.`),
     encoding === "base64" && remark("The result is not text, so it is shown as base64."),
-    text.length > TEXT_MAX && remark(`This is the beginning. See all with \`tenure task get ${id} -o json\`.`),
+    text.length > TEXT_MAX &&
+      remark(`Only the beginning is shown. Read the rest with \`tenure task get ${id} -o json\`.`),
     exit && exit.stderr && h("details", {}, h("summary", {}, "stderr"),
       coloured("stderr", decoded(exit.stderr, exit.stderr_encoding).slice(-TEXT_MAX))),
     why.map(remark));
@@ -206,14 +208,14 @@ export function memory(bytes) {
 export const askedAmounts = (options) => Object.entries(options?.resources ?? {})
   .map(([name, amount]) => `${name}=${name === "memory" ? memory(amount) : amount}`).join(", ");
 
-/** Returns the processor time and the peak memory of an ended command. @param {Task} task @returns {Usage} */
+/** Returns the CPU time and the peak memory of a finished command. @param {Task} task @returns {Usage} */
 const usageOf = ({ kind, output: text = "" }) => (kind === "exec" && exitOf(text)?.usage) || {};
 
 /** @param {Task} task @param {Usage} usage */
 const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Submitted", task.submitted_at && date(task.submitted_at)],
-  ["Ended", task.ended_at && date(task.ended_at)],
-  ["Processor time", usage.cpu_ms !== undefined && span(Number(usage.cpu_ms))],
+  ["Finished", task.ended_at && date(task.ended_at)],
+  ["CPU time", usage.cpu_ms !== undefined && span(Number(usage.cpu_ms))],
   ["Peak memory", usage.peak_memory && `at least ${memory(Number(usage.peak_memory))}`],
   ["Deadline", task.deadline_at && date(task.deadline_at)],
   ["After", task.after?.flatMap((id) => [taskLink(id), " "])],
@@ -231,6 +233,6 @@ const details = ({ options, ...task }, usage) => section("Details", facts([
   ["Survives outage", options?.survive_outage_ms && span(options.survive_outage_ms)],
   ["Tenant", task.tenant],
   ["Keep", options && span(options.keep_ms)],
-  ["Kept until", task.kept_until && `${date(task.kept_until)}, unless room is short`],
-  ["Once key", task.first_key ?? task.once_key],
+  ["Kept until", task.kept_until && `${date(task.kept_until)}, unless space runs low`],
+  ["Idempotency key", task.first_key ?? task.once_key],
 ]));

@@ -55,10 +55,10 @@ async function list({ query, status, now, refresh }, filter) {
     attemptsOf(task).at(-1)?.worker ?? "–", about(task),
   ];
   const rows = await Promise.all(found.tasks.map((task) => rowsOf(task, { source: "tasks", filter, cells, refresh })));
-  const empty = found.next ? "No such tasks on this page. The next one searches older tasks." : "No such tasks.";
+  const empty = found.next ? "No matches so far. The next page searches older tasks." : "No matching tasks.";
   return h("section", { class: "tasks" }, table(FIELDS, rows.flat(), empty), pages("#/tasks", query, "before", found.next),
-    IN_HISTORY.includes(state) && h("p", { class: "dim" }, "The records of ended tasks expire. ",
-      h("a", { href: address("history", filter) }, "Search the history"), " for earlier ones."));
+    IN_HISTORY.includes(state) && h("p", { class: "dim" }, "The records of finished tasks expire. ",
+      h("a", { href: address("history", filter) }, "Search the history"), " for older tasks."));
 }
 
 /** Returns the progress of a task, its error, its wait, or the time of its next attempt. @param {Task} task */

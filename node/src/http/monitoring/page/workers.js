@@ -15,9 +15,9 @@ const TASKS_MAX = 200;
 const LANE = 22;
 /** Maximum number of shown lanes of one node. */
 const LANES_MAX = 32;
-/** Maximum number of shown kinds of one outside worker. */
+/** Maximum number of shown kinds of one external worker. */
 const KINDS_MAX = 5;
-/** Maximum number of requests for the outside workers. */
+/** Maximum number of requests for the external workers. */
 const PAGES_MAX = 20;
 
 /** @type {Cached<{workers: any[], next: string | null}>} Thousands of workers are read less often. */
@@ -47,23 +47,23 @@ export async function workers(context) {
   const outer = select(outside.workers.map(workerRow), context, "workers", "outside");
   return [
     h("h1", {}, "Workers"),
-    remark(`The last minute, with at most ${TASKS_MAX} ended tasks: ` +
+    remark(`The last minute, with at most ${TASKS_MAX} finished tasks: ` +
       "▶ running, ✓ done, ✕ failed, ↻ taken back, ⊘ cancelled, ◷ suspended at a step."),
     nodes.length === 0 && h("p", {}, "No node runs tasks at the moment."),
     inner.above,
     inner.rows.map(({ item }) => worker(item, runs.get(item.node) ?? [], now, act, isCut)),
     inner.below,
     outside.workers.length > 0 && h("section", {},
-      h("h2", {}, "Outside workers"),
+      h("h2", {}, "External workers"),
       outer.above,
-      table(["Name", "Node", "State", "Running", ...(hasResources ? ["Resources"] : []), "Kinds", "Action"],
+      table(["Name", "Node", "State", "Running", ...(hasResources ? ["Resources"] : []), "Task types", "Action"],
         outer.rows.map(({ item }) => row(item, act, hasResources))),
       outer.below,
-      outside.next && remark("There are more: `tenure worker ls` lists all.")),
+      outside.next && remark("Some workers are not shown. `tenure worker ls` lists them all.")),
   ].flat();
 }
 
-/** Reads all outside workers, so that they can be counted and searched. */
+/** Reads all external workers, so that they can be counted and searched. */
 async function readOutside() {
   const all = [];
   let next = "";
@@ -76,7 +76,7 @@ async function readOutside() {
   return { workers: all, next };
 }
 
-/** @param {any} one an outside worker @param {import("./app.js").Context["act"]} act @param {boolean} hasResources */
+/** @param {any} one an external worker @param {import("./app.js").Context["act"]} act @param {boolean} hasResources */
 function row(one, act, hasResources) {
   const kinds = one.kinds.slice(0, KINDS_MAX).join(", ") + (one.kinds.length > KINDS_MAX ? ", …" : "");
   const state = badge(workerRow(one).states[0]);
@@ -84,7 +84,7 @@ function row(one, act, hasResources) {
   return [one.name, one.label, state, ...load, kinds, order(one.id, one.name, one.is_drained, act) || "–"];
 }
 
-/** Returns the used and offered amounts, such as "cpus 2 of 8". @param {any} one a node or an outside worker */
+/** Returns the used and offered amounts, such as "cpus 2 of 8". @param {any} one a node or an external worker */
 function resourcesOf(one) {
   const used = new Map(Object.entries(one.used ?? {}));
   return Object.entries(one.resources ?? {}).map(([name, offered]) => {
@@ -94,7 +94,7 @@ function resourcesOf(one) {
 }
 
 /**
- * Returns the button that drains a node or an outside worker, or ends that.
+ * Returns the button that drains a node or an external worker, or ends that.
  * @param {string} id
  * @param {string} name
  * @param {boolean} isDrained
@@ -116,7 +116,8 @@ function order(id, name, isDrained, act) {
  */
 function worker(member, runs, now, act, isCut) {
   const running = runs.filter((run) => run.until === null);
-  const unlisted = isCut && member.assigned > 0 ? `Its tasks are not among the ${TASKS_MAX} newest that run.` : "Idle.";
+  const unlisted = isCut && member.assigned > 0
+    ? `Its tasks are not among the ${TASKS_MAX} newest running tasks.` : "Idle.";
   return h("section", {},
     h("div", { class: "row" },
       h("h2", {}, member.label),

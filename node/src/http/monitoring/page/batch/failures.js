@@ -47,5 +47,6 @@ export async function failedJobs(status) {
   const rows = failed.slice(0, NAMED_MAX).map((job) =>
     [[namedLink("jobs", job.name), command(job.description)], bar(job), job.ended_at ? relative(job.ended_at) : "–"]);
   return h("section", { id: "failed-jobs", class: "alarm" }, h("h2", {}, counted(failed.length, "failed job")),
-    table(["Job", "Tasks", "Ended"], rows), failed.length > NAMED_MAX && h("a", { href: "#/jobs" }, "All jobs"), cut);
+    table(["Job", "Tasks", "Finished"], rows),
+    failed.length > NAMED_MAX && h("a", { href: "#/jobs" }, "All jobs"), cut);
 }

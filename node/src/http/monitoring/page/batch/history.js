@@ -18,7 +18,7 @@ import { badge, date, errorLine, moment, span } from "./words.js";
  * @typedef {import("./listing.js").Listing} Listing
  */
 
-const OUTCOME = ["State", "Ended", "Duration", "Exit code"];
+const OUTCOME = ["State", "Finished", "Duration", "Exit code"];
 const STATES = { "": "all", done: "done", "failed,lost": "failed or lost", cancelled: "cancelled" };
 const PERIODS = { "1h": "1 hour", "24h": "24 hours", "7d": "7 days", "": "any time" };
 /** Maximum number of rows. */
@@ -44,7 +44,7 @@ export async function history({ query, status, go, refresh }) {
     conditions("history", filter, names, go),
     h("section", { class: "tasks" },
       withGaps(["Task", "Command", ...OUTCOME, "About"], rows, found), pages("#/history", query, "before", found.next),
-      h("p", { class: "dim" }, "Tasks that wait or run, with their ended children, are in ",
+      h("p", { class: "dim" }, "Waiting and running tasks, with their finished children, are in ",
         h("a", { href: address("tasks", filterOf(query, CONDITIONS)) }, "Tasks"), ".")),
   ];
 }
@@ -70,13 +70,13 @@ export async function expiredTask(id, absence) {
   }
   const children = address("history", { parent: id, since: task.submitted_at });
   const about = section("From the history", remark("The record of this task was removed, with its result."), facts([
-    ["State", badge(task.state)], ["Kind", task.kind], ["Ended", task.ended_at && date(task.ended_at)],
+    ["State", badge(task.state)], ["Task type", task.kind], ["Finished", task.ended_at && date(task.ended_at)],
     ["Duration", span(task.duration_ms)], ["Exit code", task.exit_code?.toString()], ["Attempts", task.attempts],
     ["Worker", task.worker], ["Job", !task.parent && task.job && [namedLink("jobs", task.job), ` #${task.number}`]],
     ["Schedule", task.schedule && namedLink("schedules", task.schedule)],
     ["Child of", task.parent && taskLink(task.parent)],
     ["Children", task.has_children && h("a", { href: children }, "in the history")],
-    ["Once key", task.key && h("a", { href: address("history", { key: task.key }) }, task.key)],
+    ["Idempotency key", task.key && h("a", { href: address("history", { key: task.key }) }, task.key)],
     ["Command", task.input && h("code", {}, commandOf(task))],
   ]), failure(task));
   return h("div", {}, about, task.attempts > 0 && section("Output", await logView(id, task.attempts)));
@@ -97,7 +97,7 @@ function withGaps(names, rows, found) {
     found.tasks.findLastIndex(({ ended_at: ended = "" }) => Date.parse(ended) >= Date.parse(until)) + 1;
   const gapsAt = (/** @type {number} */ place) => found.gaps.filter((gap) => placeOf(gap) === place)
     .map((gap) => [h("span", { class: "odd whole" }, "⚠ gap"), inWords(gap)]);
-  const empty = found.next ? "No such tasks on this page. The next one searches earlier times." : "No such task has ended.";
+  const empty = found.next ? "No matches so far. The next page searches earlier times." : "No finished task matches.";
   return table(names, [...rows, []].flatMap((own, place) => [...gapsAt(place), ...own]), empty);
 }
 

@@ -65,7 +65,7 @@ export async function jobs(context) {
     pace(job) || "–", job.created_at ? relative(job.created_at) : "–",
   ]);
   return [title, h("section", { class: "jobs" },
-    table(["Job", "State", "Progress", "Speed", "Created"], rows, "There is no job."),
+    table(["Job", "State", "Progress", "Speed", "Created"], rows, "There are no jobs."),
     pages("#/jobs", query, "after", page.next))];
 }
 
@@ -73,7 +73,7 @@ export async function jobs(context) {
 async function oneJob(context, name) {
   const { query } = context;
   const absent = (/** @type {string} */ why) => [h("h1", {}, name), h("section", {}, remark(why))];
-  if (!fitsPath(name)) return absent("A browser cannot ask for this name. Use the command line.");
+  if (!fitsPath(name)) return absent("This name cannot be used in a URL. Use the command line.");
   const range = `from=${enc(query.get("from") || "1")}&limit=${PAGE}${query.has("failed") ? "&failed" : ""}`;
   /** @type {Members | null} */
   const page = await optional(read(`/v1/jobs/${enc(name)}/tasks?brief&${range}`));
@@ -87,9 +87,9 @@ async function oneJob(context, name) {
       job.description && h("p", {}, h("code", {}, job.description)),
       bar(job), h("p", {}, counts(job)), pace(job) && h("p", {}, pace(job)),
       job.message && h("p", { class: "odd" }, `⚠ The job starts no more tasks: ${job.message}.`),
-      isPaused(job) && remark("The job starts no task until it is resumed. Running tasks go on."),
+      isPaused(job) && remark("The job starts no task until it is resumed. Running tasks continue."),
       job.state === "open" && !job.owner &&
-        remark("The job can end only after its client has added all tasks and closed it.")),
+        remark("The job can finish only after its client has added all tasks and closed it.")),
     // The place stays when the first task fails, so the form below keeps what a user has typed.
     h("div", {}, job.failed + job.lost > 0 && await failures(job)),
     h("div", {}, job.kinds.includes("exec") && job.done + job.failed > 0 && await usage(job)),
@@ -156,7 +156,8 @@ function actions(job, { act, status }) {
   const set = (/** @type {string} */ done, /** @type {object} */ settings) =>
     act(`${name} ${done}`, () => post("settings", { set: settings }));
   const prioritise = () => {
-    const text = prompt(`Priority of the tasks of ${name}; higher ones start first`, String(job.priority ?? 0))?.trim();
+    const text = prompt(`Priority of the tasks of ${name}; higher priorities start first`,
+      String(job.priority ?? 0))?.trim();
     // The node refuses a text, whereas NaN would become null and change nothing.
     return text && set(`has the priority ${text}`, { priority: Number.isFinite(Number(text)) ? Number(text) : text });
   };
@@ -177,7 +178,7 @@ async function failures({ name, id, state }) {
   // The progress stays visible if this search takes too long.
   const found = await grouped.read(`${id} ${state}`, () => read(`/v1/jobs/${enc(name)}/failures`))
     .catch((/** @type {Error} */ error) => error);
-  if (found instanceof Error) return section("Failures", remark(`They could not be grouped: ${found.message}`));
+  if (found instanceof Error) return section("Failures", remark(`The failures could not be grouped: ${found.message}`));
   const others = found.groups.slice(GROUPS_MAX).reduce((sum, { count }) => sum + count, found.others);
   const link = (/** @type {number} */ from) =>
     [" ", h("a", { href: address(`jobs/${enc(name)}`, { failed: "1", from: String(from) }) }, `#${from}`)];
@@ -196,15 +197,15 @@ async function usage({ name, id, state }) {
   const found = await measured.read(`${id} ${state}`,
     () => optional(read(`/v1/jobs/${enc(name)}/usage`)).catch((/** @type {Error} */ error) => error));
   if (!found) return null;
-  if (found instanceof Error) return section("Usage", remark(`It could not be read: ${found.message}`));
+  if (found instanceof Error) return section("Usage", remark(`The usage could not be read: ${found.message}`));
   /** @param {string} measure @param {Distribution} all @param {(value: number) => string} text */
   const row = (measure, all, text) =>
     (all ? [[measure, number(all.count), text(all.median), text(all.p90), text(all.max)]] : []);
-  const rows = [...row("Processor time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, memory)];
+  const rows = [...row("CPU time", found.cpu_ms, span), ...row("Peak memory, at least", found.peak_memory, memory)];
   const asked = askedAmounts(/** @type {any} */ ({ resources: found.largest_asked }));
   return rows.length > 0 && section("Usage", table(["Measure", "Commands", "Median", "90%", "Maximum"], rows),
     asked && h("p", {}, `The examined tasks ask for up to ${asked} each.`),
-    found.is_sample && remark("This is a sample of the ended commands. Another one may have used more."));
+    found.is_sample && remark("This is a sample of the finished commands. Other commands may have used more."));
 }
 
 /** @param {Members} page @param {Context} context */
@@ -225,7 +226,7 @@ function members({ job, tasks, next }, { query, now, go }) {
       h("form", { class: "row", onsubmit: jump },
         h("input", { name: "from", type: "number", min: 1, placeholder: "number", "aria-label": "Number of a task" }),
         h("button", {}, "Go"))),
-    table(["Number", "Task", "State", "Duration", "Command"], rows, "No such tasks."),
+    table(["Number", "Task", "State", "Duration", "Command"], rows, "No matching tasks."),
     pages(`#/${view}`, query, "from", next && !hasAll ? String(next) : null));
 }
 
@@ -239,10 +240,10 @@ function sharedLength([first = "", ...others]) {
 /** @param {Job} job */
 const details = (job) => section("Details", facts([
   ["Created", job.created_at && date(job.created_at)],
-  ["Ended", job.ended_at && date(job.ended_at)],
+  ["Finished", job.ended_at && date(job.ended_at)],
   ["Kept", job.owner ? `as long as ${job.owner}`
-    : job.expires_at ? `until ${date(job.expires_at)}` : `${span(job.keep_ms)} after its end`],
-  ["At once", job.max_running],
+    : job.expires_at ? `until ${date(job.expires_at)}` : `${span(job.keep_ms)} after it finishes`],
+  ["Concurrency", job.max_running],
   ["Priority", job.priority?.toString()],
   ["Stops after", job.max_failures && counted(job.max_failures, "failure")],
   ["On failure", hookOf(job)],

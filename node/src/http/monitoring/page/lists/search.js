@@ -1,4 +1,4 @@
-// The search field. A text is an id, else a once key, else a job, a schedule or a kind, else a part of a command.
+// The search field. It tries a task id, an idempotency key, a job, a schedule, a task type, and then part of a command.
 
 import { Cached, Refused, enc, fitsPath, may, read } from "./api.js";
 import { address, h, parameters, remark } from "./dom.js";
@@ -21,7 +21,7 @@ export async function search({ query, redirect }) {
   else if (href) return redirect(href);
   return [h("h1", {}, text), h("section", {},
     remark(key?.next ? "Searching the history for this key …"
-      : "There is no such key, job, schedule or kind. A search in commands needs the role submitter."),
+      : "No key, job, schedule or task type matches. Searching commands requires the submitter role."),
     href && h("a", { href }, `Show ${meaning} instead`))];
 }
 
@@ -33,7 +33,7 @@ async function otherMeaning(text) {
   /** @type {{kinds: {kind: string}[]}} */
   const { kinds } = await read("/v1/kinds?limit=500");
   if (kinds.some(({ kind }) => kind === text) || await hasTask({ kind: text })) {
-    return ["the tasks of this kind", address("tasks", { kind: text })];
+    return ["the tasks of this type", address("tasks", { kind: text })];
   }
   if (!may("submitter")) return null;
   const isUnfinished = await hasTask({ command: text, state: "pending,assigned" });

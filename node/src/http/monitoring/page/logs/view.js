@@ -185,9 +185,9 @@ const extent = ({ start, end }) => `the last ${counted(end - start, "byte")}`;
 function describe(log) {
   const size = counted(log.end, "byte");
   const whole = log.isComplete ? `The attempt printed ${log.end ? size : "nothing"}.`
-    : `${size} so far; more appears as it comes.`;
+    : `${size} so far; new output appears automatically.`;
   if (!log.start) return whole;
-  if (log.start === log.end) return `${whole} The node has none of them.`;
-  if (!log.hasEarlier) return `${whole} The node has only ${extent(log)}.`;
-  return `${whole} These are ${extent(log)}${log.canGrow ? "" : "; the download has all that the node keeps"}.`;
+  if (log.start === log.end) return `${whole} The node has not kept this output.`;
+  if (!log.hasEarlier) return `${whole} The node has kept only ${extent(log)}.`;
+  return `${whole} These are ${extent(log)}${log.canGrow ? "" : "; the download has everything that the node keeps"}.`;
 }
