@@ -252,12 +252,12 @@ impl State {
         if is_linked {
             return tracing::warn!(
                 target: "actors::members",
-                "another process uses a copy of the data folder of this node; the other nodes refuse it"
+                "another process uses a copy of the data directory of this node; the other nodes refuse it"
             );
         }
         self.fatal.raise(format!(
-            "another process has the identity of this node, {}, and the other nodes are linked to that process; \
-             one of the two data folders is probably a copy",
+            "another process has the identity of this node, {}, and the other nodes are linked to that process; one \
+             of the two data directories is probably a copy",
             self.node
         ));
     }

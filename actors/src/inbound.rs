@@ -14,7 +14,7 @@ use protocol::client::{Request, Response};
 use protocol::message::Body;
 use protocol::permission::{self, Sender};
 use protocol::state::{Answer, Refused};
-use protocol::{ClusterId, NodeId, route, wire};
+use protocol::{ClusterId, NodeId, route};
 use ractor::ActorRef;
 use tokio::sync::watch;
 
@@ -43,7 +43,7 @@ pub(crate) async fn run(
 ) {
     while let Some((event, credit)) = inbox.take().await {
         match event {
-            LinkEvent::Message { peer, body, .. } => match wire::decode::<Body>(&body, wire::MAX_ENCODED) {
+            LinkEvent::Message { peer, body, .. } => match Body::decode(&body) {
                 Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
                 Ok(body) => outbound.deliver_held(route::receive(peer.node, peer.incarnation, node, body), credit),
                 Err(error) => {
@@ -145,7 +145,9 @@ impl ProcessKind {
                 // The original is running. The copy would only wait until the original fails, and then continue with an
                 // older log.
                 if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == us) {
-                    views.fatal.raise(format!("{why}; to join as a new node, use an empty folder and --join {addr}"));
+                    views
+                        .fatal
+                        .raise(format!("{why}; to join as a new node, use an empty directory and --join {addr}"));
                 }
             }
             Self::Outside(refusal) => drop(refusal.send_replace(Some(format!("{addr}: {why}")))),

@@ -35,7 +35,8 @@ impl Violations {
         tracing::error!(
             target: "actors::monitor",
             rule = violation.rule.as_str(), evidence = %violation.evidence,
-            "an invariant of the cluster is broken: please report this with the folder `violations` of the data folder"
+            "an invariant of the cluster is broken: please report this with the directory `violations` of the data \
+             directory"
         );
         let Some(folder) = self.folder.clone() else { return };
         let name = format!("{:015}-{}.txt", clock::unix_ms(), violation.rule.as_str());

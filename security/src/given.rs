@@ -45,13 +45,11 @@ pub(crate) enum Fault {
     Expired { end: u64, now: u64 },
     #[error("it is not valid before {}, and the clock of this machine shows {}", utc(*.begin), utc(*.now))]
     Early { begin: u64, now: u64 },
-    #[error("another authority issued it, or a certificate between it and the authority is missing")]
+    #[error("another CA issued it, or an intermediate certificate is missing")]
     OtherAuthority,
-    #[error(
-        "its authority is new, so the other nodes would refuse it; first add that authority to --tls-ca on all nodes"
-    )]
+    #[error("its CA is new, so the other nodes would refuse it; first add that CA to --tls-ca on all nodes")]
     NewAuthority,
-    #[error("the certificate of its authority has expired, or is not valid yet")]
+    #[error("its CA certificate has expired, or is not valid yet")]
     AuthorityDates,
     #[error("it lacks the extended key usage serverAuth; it needs both serverAuth and clientAuth")]
     NotForServers,
@@ -168,14 +166,14 @@ pub(crate) fn flaw(error: &Error) -> String {
                 .into();
         }
         Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. }) => {
-            return "it or its authority has an unsupported type of key; use RSA, P-256, P-384 or Ed25519".into();
+            return "it or its CA has an unsupported type of key; use RSA, P-256, P-384 or Ed25519".into();
         }
         Error::InvalidCertificate(CertificateError::Other(other)) => other.0.downcast_ref::<webpki::Error>(),
         _ => None,
     };
     match inner {
         Some(webpki::Error::CaUsedAsEndEntity) => {
-            "it is the certificate of an authority (CA:TRUE); use one that an authority has issued".into()
+            "it is a CA certificate (CA:TRUE); use a certificate that a CA has issued".into()
         }
         Some(webpki::Error::UnsupportedCertVersion) => {
             "it has version 1 of X.509; issue it with extensions, such as subjectAltName".into()
@@ -185,7 +183,7 @@ pub(crate) fn flaw(error: &Error) -> String {
         }
         Some(webpki::Error::EndEntityUsedAsCa) => "it was issued with a certificate that lacks CA:TRUE".into(),
         Some(webpki::Error::NameConstraintViolation | webpki::Error::PathLenConstraintViolated) => {
-            "it breaks its authority's constraints on names or on the length of the chain".into()
+            "it breaks its CA's constraints on names or on the length of the chain".into()
         }
         _ => format!("it is not valid ({error})"),
     }
@@ -358,7 +356,7 @@ mod tests {
             ("it is not valid before", |params| params.not_before = date(unix_time() + 600)),
             ("lacks the extended key usage clientAuth", |params| params.extended_key_usages = vec![ServerAuth]),
             ("lacks the extended key usage serverAuth", |params| params.extended_key_usages = vec![ClientAuth]),
-            ("certificate of an authority", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)),
+            ("it is a CA certificate", |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)),
             ("names another node", |params| params.subject_alt_names.push(named(2))),
             ("none of the host names", |params| params.subject_alt_names = server_names(&["n2.example".into()])),
         ];
@@ -369,14 +367,14 @@ mod tests {
 
         let theirs = Organisation::new();
         theirs.issue(|_| {});
-        for (name, words) in [("authority", "another authority"), ("key", "does not belong to the key")] {
+        for (name, words) in [("authority", "another CA"), ("key", "does not belong to the key")] {
             ours.write(name, &theirs.read(name));
             refuses(words);
         }
         let mut expired = ours.params.clone();
         expired.not_after = date(unix_time() - 60);
         ours.write_authority(&expired);
-        refuses("its authority has expired");
+        refuses("its CA certificate has expired");
         for name in ["certificate", "key", "authority"] {
             ours.write(name, &ours.read(name)[..100]);
             refuses(&format!("/{name}: the file is incomplete"));
@@ -399,7 +397,7 @@ mod tests {
         let keyring = ours.open();
         let take = |names: &[&str]| names.iter().for_each(|name| ours.write(name, &next.read(name)));
         take(&["certificate", "key", "authority"]);
-        assert!(keyring.reload().unwrap_err().to_string().contains("its authority is new"));
+        assert!(keyring.reload().unwrap_err().to_string().contains("its CA is new"));
 
         ours.issue(|_| {});
         ours.write("authority", &(ours.read("authority") + &next.read("authority")));

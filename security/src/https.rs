@@ -72,7 +72,7 @@ struct Certificates {
 #[non_exhaustive]
 pub enum Rejection {
     /// The client does not know the authority.
-    #[error("its certificate comes from an authority that this client does not know")]
+    #[error("its certificate comes from a CA that this client does not know")]
     Authority,
     /// The certificate is not valid by the clock of the client. The text gives both times.
     #[error("its certificate {0}")]
@@ -167,7 +167,7 @@ impl HttpsClient {
     pub fn new(authorities: &str) -> Result<Self, String> {
         let mut roots = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
-            let authority = authority.map_err(|_| "it is not a valid PEM text".to_owned())?;
+            let authority = authority.map_err(|_| "it is not valid PEM".to_owned())?;
             roots.add(authority).map_err(|error| format!("a certificate in it cannot be used: {error}"))?;
         }
         if roots.is_empty() {
@@ -332,7 +332,7 @@ mod tests {
         let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
         let stranger = HttpsClient::new(&keyring("photos", other).authorities()).unwrap();
         let why = meet(&server, &stranger, "10.0.0.1").await.unwrap_err();
-        assert!(why.contains("authority that this client does not know"), "{why}");
+        assert!(why.contains("a CA that this client does not know"), "{why}");
     }
 
     #[tokio::test]

@@ -176,10 +176,10 @@ fn with_remedy(error: io::Error) -> io::Error {
         return error;
     };
     let words = match why {
-        CertificateError::UnknownIssuer => "it is from none of the authorities for clients".into(),
+        CertificateError::UnknownIssuer => "it was not issued by any of the CAs for clients".into(),
         // The library reports a short key in the same way as a wrong one.
         CertificateError::BadSignature => {
-            "it or its authority has an RSA key of under 2,048 bits, or another key has signed it".into()
+            "it or its CA has an RSA key of under 2,048 bits, or another key has signed it".into()
         }
         CertificateError::ExpiredContext { not_after, .. } => format!("it expired at {}", utc(not_after.as_secs())),
         CertificateError::NotValidYetContext { not_before, .. } => {

@@ -40,7 +40,7 @@ impl Keyring {
         if time.abs_diff(now) > VALID {
             let (client, node) = (utc(time), utc(now));
             return Some(format!(
-                "the clocks differ by more than an hour: that of the client shows {client}, and that of the node {node}"
+                "the clocks differ by more than an hour: the client's clock shows {client}, and the node's clock {node}"
             ));
         }
         (!self.accepts_at(proof, now)).then(|| "the client has another secret, or another cluster name".to_owned())

@@ -266,7 +266,7 @@ pub enum Refusal {
     #[error("it is not a Tenure node, or uses another protocol version")]
     Version,
     /// An earlier process of the node is alive and linked, so the later one runs on a copy of its data folder.
-    #[error("this is a copy of the data folder of node {node}, which runs at {at}")]
+    #[error("this is a copy of the data directory of node {node}, which runs at {at}")]
     RunsElsewhere {
         /// The node.
         node: NodeId,

@@ -158,8 +158,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if is_left_behind {
         tracing::warn!(
             target: "actors::host",
-            "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while its \
-             data folder has a file `members` or `*.damaged-*`"
+            "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while \
+             its data directory has a file `members` or `*.damaged-*`"
         );
     }
     // The cluster of a worker exists, because it has issued the certificate.

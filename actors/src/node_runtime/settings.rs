@@ -124,7 +124,7 @@ pub enum StartError {
     #[error(transparent)]
     Links(#[from] cluster::StartError),
     /// The data folder belongs to another node than the credentials of the worker.
-    #[error("the data folder belongs to node {found}, and the credentials of the worker to node {expected}")]
+    #[error("the data directory belongs to node {found}, and the credentials of the worker to node {expected}")]
     OtherWorker {
         /// The node of the data folder.
         found: NodeId,
@@ -135,7 +135,7 @@ pub enum StartError {
     #[error("this node has --never-vote, but would be the only voter of a recovered or restored cluster")]
     MustVote,
     /// The data folder is a copy, and a process is running on the original.
-    #[error("this data folder is a copy of that of node {node}, which runs at {at}")]
+    #[error("this data directory is a copy of the directory of node {node}, which runs at {at}")]
     Copy {
         /// The node.
         node: NodeId,

@@ -32,7 +32,7 @@ pub enum StoreError {
         cause: io::Error,
     },
     /// Another process uses the folder. Stop it, or choose another folder.
-    #[error("data folder {} is in use by {}", path.display(), process(*pid))]
+    #[error("data directory {} is in use by {}", path.display(), process(*pid))]
     InUse {
         /// The folder.
         path: PathBuf,
@@ -42,9 +42,9 @@ pub enum StoreError {
     /// The folder was removed, moved or replaced while the node was running. The next start will not find what was
     /// written since then.
     #[error(
-        "the data folder {} was removed, moved or replaced while this node ran: its file {file} is not there any more; \
-         if the folder was moved, move it back and start the node again; if it is lost, start the node with --join, \
-         and the other nodes give it a copy of the data",
+        "the data directory {} was removed, moved or replaced while this node ran: its file {file} is not there any \
+         more; if the directory was moved, move it back and start the node again; if it is lost, start the node with \
+         --join, and the other nodes give it a copy of the data",
         folder.display()
     )]
     Gone {

@@ -175,7 +175,7 @@ fn create(path: &Path) -> Result<(), StoreError> {
             create(parent)?;
             create(path)
         }
-        Err(cause) => Err(StoreError::io("create data folder", path, cause)),
+        Err(cause) => Err(StoreError::io("create data directory", path, cause)),
     }
 }
 

@@ -16,7 +16,7 @@ pub enum JobRefusal {
     #[error("the input has changed: task {0} differs from the one that the job has")]
     OtherTask(u64),
     /// The job has or expects this number of tasks, and the request has more or fewer.
-    #[error("the input is longer or shorter than that of the job, whose number of tasks is {0}")]
+    #[error("the input is longer or shorter than the job's input, whose number of tasks is {0}")]
     OtherTotal(u64),
     /// The next task of the job has this number, and the request begins with another one.
     #[error("the next task of the job must have the number {0}")]

@@ -23,13 +23,13 @@ pub fn node_runtime(error: actors::StartError) -> StartError {
         actors::StartError::Copy { at, .. } => Diagnostic::new(Code::DataFolder, error.to_string())
             .cause("two processes with the same identity could lose acknowledged writes")
             .hint(format!(
-                "to move the node, stop the process at {at} first; to add a node, use an empty folder and --join {at}"
+                "to move the node, stop the process at {at} first; to add a node, use an empty directory and --join \
+                 {at}"
             )),
         actors::StartError::MustVote => Diagnostic::new(Code::Config, error.to_string())
-            .hint("start it without that flag until other nodes vote, or move the folder to a node that may vote"),
-        actors::StartError::OtherWorker { .. } => {
-            Diagnostic::new(Code::DataFolder, error.to_string()).hint("use an empty data folder and another join token")
-        }
+            .hint("start it without that flag until other nodes vote, or move the directory to a node that may vote"),
+        actors::StartError::OtherWorker { .. } => Diagnostic::new(Code::DataFolder, error.to_string())
+            .hint("use an empty data directory and another join token"),
         actors::StartError::System(error) => return system(&error),
     })
 }
@@ -38,25 +38,25 @@ fn store(error: &StoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
         StoreError::Io { cause, .. } if cause.kind() == io::ErrorKind::PermissionDenied => {
-            diagnostic.hint("check the owner and the mode of the folder, then start again with the same folder")
+            diagnostic.hint("check the owner and the mode of the directory, then start again with the same directory")
         }
         StoreError::Io { cause, .. } if cause.raw_os_error() == Some(nix::libc::EIO) => diagnostic.hint(
-            "look for errors of the disk with `dmesg`; when it works, mount it again or reboot, then start again with \
-             the same folder: it may hold data",
+            "look for errors of the disk with `dmesg`; when it works, mount it again or reboot, then start again \
+             with the same directory: it may hold data",
         ),
         StoreError::Io { .. } => diagnostic.hint(
-            "check that the path is right and the disk is mounted, then start again with the same folder: it may \
+            "check that the path is right and the disk is mounted, then start again with the same directory: it may \
              hold data",
         ),
         StoreError::Full { .. } => {
             diagnostic.hint("free some disk space and start again; no acknowledged write is lost")
         }
         StoreError::InUse { .. } => {
-            diagnostic.hint("check if this node runs already; for another node, set another folder with --data")
+            diagnostic.hint("check if this node runs already; for another node, set another directory with --data")
         }
         StoreError::Corrupt { .. } => diagnostic.cause("this node knows no other voter that holds the data").hint(
             "nothing was changed. If other nodes hold the data, start this one with --join and their addresses. If \
-             not, restore a backup of the whole folder, or recover the readable part with `tenure node recover`",
+             not, restore a backup of the whole directory, or recover the readable part with `tenure node recover`",
         ),
         StoreError::Format { found, known, .. } => other_version(diagnostic, found < known),
         StoreError::Engine { found, known, .. } => other_version(diagnostic, found < known),
@@ -69,12 +69,12 @@ fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
     let (cause, hint) = if is_earlier {
         (
             "an earlier version of this program wrote it",
-            "start the node with the release that last used this data folder",
+            "start the node with the release that last used this data directory",
         )
     } else {
         (
             "a later version of this program wrote it; nothing was changed",
-            "start the node with the release that last used this data folder, or a later one",
+            "start the node with the release that last used this data directory, or a later one",
         )
     };
     diagnostic.cause(cause).hint(hint)

@@ -101,7 +101,7 @@ impl fmt::Display for StepRefusal {
             Self::ManySteps => {
                 write!(
                     f,
-                    "a task can have at most {MAX_TASK_STEPS} steps; let a long loop begin anew with `restart` \
+                    "a task can have at most {MAX_TASK_STEPS} steps; let a long loop start over with `restart` \
                      (`tenure task resume --restart` runs every step again with new keys, and undoes nothing)"
                 )
             }
@@ -121,7 +121,7 @@ impl fmt::Display for StepRefusal {
                 write!(
                     f,
                     "the steps of a task can have at most {MAX_UNDO} undo tasks; let one of them undo several steps, \
-                     or begin anew with `restart`"
+                     or start over with `restart`"
                 )
             }
             Self::ManyChildren(count) => {

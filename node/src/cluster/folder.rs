@@ -33,12 +33,12 @@ impl NameFile {
         Err(Diagnostic::new(
             Code::WrongCluster,
             format!(
-                "the data folder {folder} belongs to the cluster named `{}`, not `{cluster}`",
+                "the data directory {folder} belongs to the cluster named `{}`, not `{cluster}`",
                 found.escape_debug()
             ),
         )
         .hint(format!(
-            "to use this folder, set --cluster to {}; for another cluster, choose another folder with --data",
+            "to use this directory, set --cluster to {}; for another cluster, choose another directory with --data",
             found.escape_debug()
         )))
     }
@@ -54,7 +54,7 @@ impl NameFile {
             && let Err(error) = self.note(cluster).write()
         {
             // The file is needed only for the comparison at the next start.
-            tracing::warn!(%error, "cannot write the cluster's name into the data folder");
+            tracing::warn!(%error, "cannot write the cluster's name into the data directory");
         }
     }
 

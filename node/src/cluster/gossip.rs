@@ -217,8 +217,8 @@ impl Reporter {
 }
 
 /// Remedy for a node whose cluster was recovered without it. Both clusters log this, and it applies to one of them.
-pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of this one \
-    (`tenure node recover`, `tenure backup restore`), let the nodes of this one join it with new data folders";
+pub(crate) const IF_RECOVERED: &str = "if that cluster was made from the data of this one (`tenure node recover`, \
+     `tenure backup restore`), let the nodes of this one join it with new data directories";
 
 /// Returns the members of other clusters with the same name, each with the id of its cluster.
 pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, String> {

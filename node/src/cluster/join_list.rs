@@ -51,13 +51,16 @@ impl Beginning {
             Ok(None) => Self { list: given, ..Self::default() },
             Ok(Some(found)) => {
                 let list = JoinList { voters: given.voters.or(found.voters), ..found };
-                tracing::info!(join = list.addresses.join(","), "no join list was given: using that of the last start");
+                tracing::info!(
+                    join = list.addresses.join(","),
+                    "no join list was given: using the list from the last start"
+                );
                 Self { list, is_recalled: true, ..Self::default() }
             }
             Err(why) => {
                 tracing::error!(
-                    "cannot read {}: {why}; this node will not create a cluster by itself; if it does not find the \
-                     other nodes, start it with --join",
+                    "cannot read {}: {why}; this node will not create a cluster automatically; if it does not find \
+                     the other nodes, start it with --join",
                     path.display()
                 );
                 Self { list: given, is_damaged: true, ..Self::default() }

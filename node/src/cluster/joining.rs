@@ -346,7 +346,7 @@ fn mark(token: &JoinToken) -> String {
 fn read(path: &Path) -> Result<Option<Stored>, Diagnostic> {
     let unusable = |why: String| {
         Diagnostic::new(Code::DataFolder, format!("cannot use {}: {why}", path.display()))
-            .hint("to join again, use an empty data folder and another join token")
+            .hint("to join again, use an empty data directory and another join token")
     };
     let mut text = String::new();
     match File::open(path).and_then(|file| file.take(FILE_MAX).read_to_string(&mut text)) {
@@ -403,9 +403,9 @@ fn incomplete(file: Option<&Path>) -> Diagnostic {
 fn other_folder(folder: &Path) -> Diagnostic {
     Diagnostic::new(
         Code::DataFolder,
-        format!("the data folder {} belongs to a node that did not join with a token", folder.display()),
+        format!("the data directory {} belongs to a node that did not join with a token", folder.display()),
     )
-    .hint("a worker needs a data folder of its own: choose another one with --data")
+    .hint("a worker needs a data directory of its own: choose another one with --data")
 }
 
 /// The path of standard input.

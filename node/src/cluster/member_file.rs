@@ -62,7 +62,7 @@ impl MemberFile {
         let text: String = list.iter().take(LINES_MAX).map(line).collect();
         if let Err(error) = (Note { path: self.0.clone(), text }).write() {
             // The file is needed only for the next start without a join list.
-            tracing::warn!(%error, "cannot write the list of members into the data folder");
+            tracing::warn!(%error, "cannot write the list of members into the data directory");
         }
     }
 }

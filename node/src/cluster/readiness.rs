@@ -182,7 +182,7 @@ fn vacancy(view: &RosterView, own: &Identity, ephemeral: &BTreeSet<NodeId>, memb
     let unready = names.iter().fold(unready, |unready, name| unready.cause(format!("{name}  does not answer")));
     Some(match names.first() {
         Some(name) => unready.hint(format!(
-            "start {name} again; if it is lost for good, replace it now with `tenure node remove {name}`"
+            "start {name} again; if it is permanently lost, replace it now with `tenure node remove {name}`"
         )),
         None => unready.hint("a member becomes a voter within seconds; to choose it, run `tenure node promote NAME`"),
     })

@@ -37,8 +37,9 @@ pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
         Wait::Master => (
             "a cluster of this name exists already: this node joins it as soon as its master answers".into(),
             format!(
-                "start the nodes of that cluster with their data folders; {MOVED}; {LOST}{RECOVER}; if no data is left \
-                 anywhere: stop this node, move `members` and `*.damaged-*` out of its data folder, and start it again"
+                "start the nodes of that cluster with their data directories; {MOVED}; {LOST}{RECOVER}; if no data \
+                 is left anywhere: stop this node, move `members` and `*.damaged-*` out of its data directory, and \
+                 start it again"
             ),
         ),
         Wait::Majority { founder } => (
@@ -46,8 +47,8 @@ pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
             match founder {
                 None => "start the other nodes of the join list".into(),
                 Some(founder) => format!(
-                    "start the other nodes of the join list; if the one at {founder} is lost for good, start a new \
-                     one there with an empty data folder"
+                    "start the other nodes of the join list; if the one at {founder} is permanently lost, start a \
+                     new one there with an empty data directory"
                 ),
             },
         ),
@@ -88,8 +89,8 @@ impl dyn NodeAccess {
         let master = status.leader.map(|node| name_of(&members, node));
         if let Some(index) = status.lacks.filter(|_| here.len() >= need) {
             let message = format!("{otherwise}; this node lacks the committed entry {index}");
-            let hint = "an election takes a moment; if none succeeds, start the last master with its data folder; \
-                        if its data is lost";
+            let hint = "an election takes a moment; if none succeeds, start the last master with its data \
+                        directory; if its data is lost";
             return Diagnostic::new(Code::NoQuorum, message).hint(format!("{hint}: {RECOVER}")).master(master);
         }
         if here.len() >= need {
@@ -136,7 +137,7 @@ impl dyn NodeAccess {
 /// Adds that links fail because of the dates in certificates. Gossip has no dates, so all nodes may look alive.
 fn with_clocks(mut why: Diagnostic) -> Diagnostic {
     why.message = format!("{}; {CLOCKS}", why.message);
-    let otherwise = why.hint.take().map(|hint| format!("; if this node has the right time: {hint}"));
+    let otherwise = why.hint.take().map(|hint| format!("; if this node's clock is correct: {hint}"));
     why.cause(format!("the clock of this node shows {}", utc(unix_time()))).hint(format!(
         "set the clocks of all nodes, which may differ by an hour at most, and renew an expired --tls-cert{}",
         otherwise.unwrap_or_default()
@@ -147,16 +148,16 @@ fn with_clocks(mut why: Diagnostic) -> Diagnostic {
 fn no_majority() -> String {
     let stale =
         "start the missing voters with their data; until then, `--stale` reads this node's data (`?stale` over HTTP)";
-    format!("{stale}; if a majority lost its data for good: {RECOVER}")
+    format!("{stale}; if a majority permanently lost its data: {RECOVER}")
 }
 
 /// Introduces the remedy for lost data. Some nodes have empty folders, but one still has data. A new cluster beside it
 /// would be wrong.
-const LOST: &str = "if a majority of the nodes lost their data for good: ";
+const LOST: &str = "if a majority of the nodes permanently lost their data: ";
 
 /// Remedy for a cluster that has lost the disks of a majority. A second recovery would create a second cluster.
-const RECOVER: &str = "compare the data folders with `tenure node recover --dry-run`, \
-    recover only the one with the newest last entry, and let the other nodes join it with new folders";
+const RECOVER: &str = "compare the data directories with `tenure node recover --dry-run`, recover only the one with \
+     the newest last entry, and let the other nodes join it with new directories";
 
 /// Logs the reason of a wait, once for each reason, until the node is in a working cluster.
 pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
@@ -211,7 +212,7 @@ mod tests {
         }
         assert!(
             hint(Wait::Majority { founder: Some("a:1".into()) })
-                .contains("a:1 is lost for good, start a new one there")
+                .contains("a:1 is permanently lost, start a new one there")
         );
         assert!(!hint(Wait::Majority { founder: None }).contains("lost"), "it is this node itself");
     }

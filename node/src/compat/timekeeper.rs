@@ -61,7 +61,10 @@ impl Timekeeper {
             }
             let Some(operation) = tick.due(now, cron::next) else {
                 if tick.next <= now {
-                    tracing::warn!(schedule = %tick.name, "no next date was found; is the time zone known here?");
+                    tracing::warn!(
+                        schedule = %tick.name,
+                        "no next scheduled time was found; is the time zone known here?"
+                    );
                     self.refused.insert(tick.name.clone(), Instant::now());
                 }
                 continue;

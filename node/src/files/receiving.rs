@@ -86,7 +86,7 @@ impl Files {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(FileAnswer::Busy),
             Err(error) if error.kind() == ErrorKind::StorageFull => {
                 self.incoming.shortage.notify_one();
-                Err("its disk has no room for copies".into())
+                Err("its disk has no space for copies".into())
             }
             Err(error) => Err(format!("cannot write {}: {error}", file.id)),
         }

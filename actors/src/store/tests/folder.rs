@@ -42,7 +42,7 @@ fn a_folder_in_use_is_refused_by_name() {
     let store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
     let error = DiskStore::open(folder.path(), 0, NodeId(8)).unwrap_err();
     let (path, pid) = (folder.path().display(), std::process::id());
-    assert_eq!(error.to_string(), format!("data folder {path} is in use by process {pid}"));
+    assert_eq!(error.to_string(), format!("data directory {path} is in use by process {pid}"));
     drop(store);
     DiskStore::open(folder.path(), 0, NodeId(8)).unwrap();
 }

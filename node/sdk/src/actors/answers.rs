@@ -100,7 +100,7 @@ fn value_of(answered: Answered) -> Result<Bytes, Error> {
         Answered::TaskCancelled(why) => Error::Task(TaskEnd::Cancelled(why)),
         Answered::TaskLost => Error::Task(TaskEnd::Lost),
         Answered::TooLarge(len) => Error::TooLarge { len, limit: MAX_ACTOR_VALUE as u64 },
-        Answered::NoRoom => Error::Quota("the task is done, but the cluster has no room to deliver its result".into()),
+        Answered::NoRoom => Error::Quota("the task is done, but the cluster has no space to deliver its result".into()),
         Answered::Expired => Error::NotFound,
     })
 }

@@ -55,7 +55,7 @@ pub enum OnceError<E> {
     #[error("the work failed, and the next caller runs it again: {0}")]
     Failed(E),
     /// This process lost its claim while the work was running. Another process runs the work.
-    #[error("the right to run the work was lost: {0}")]
+    #[error("the claim on the work was lost: {0}")]
     Lost(Lost),
     /// The work succeeded in this process, but its outcome may not have been recorded. In that case, the next caller
     /// runs it again. [`Error::TooLarge`] means that the outcome exceeds 64 KiB as JSON, so every run fails in the same

@@ -41,7 +41,7 @@ impl Folder {
             let done = spawn_blocking(move || -> io::Result<T> {
                 let _thread = thread;
                 if !root.try_exists()? {
-                    return Err(io::Error::other(format!("the folder {} does not exist", root.display())));
+                    return Err(io::Error::other(format!("the directory {} does not exist", root.display())));
                 }
                 work(&root)
             });

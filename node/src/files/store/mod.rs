@@ -68,7 +68,7 @@ impl Store {
             }
             (Some((scheme, _)), _) => {
                 return Err(wrong(format!("`{scheme}` is not a known kind of store"))
-                    .hint("name a folder, or a bucket as s3://BUCKET/PREFIX"));
+                    .hint("name a directory, or a bucket as s3://BUCKET/PREFIX"));
             }
         };
         Ok(Self { backend, fault: watch::Sender::new(None), siblings: Arc::default() })

@@ -65,7 +65,7 @@ async fn prepare<R>(
     let NewMessage { message, once, keep_ms } = parsed(body, r#"{"message": {"deposit": 5}}"#)?;
     let once = idempotency_key(headers).or(once);
     if keep_ms.is_some() && once.is_none() {
-        return Err(Diagnostic::new(Code::Usage, "`keep_ms` can only be used with a once key")
+        return Err(Diagnostic::new(Code::Usage, "`keep_ms` can only be used with an idempotency key")
             .hint("send `once`, or the header `Idempotency-Key`"));
     }
     let (client, actor, began) = (state.client(headers), ActorId::durable(kind, key), Instant::now());

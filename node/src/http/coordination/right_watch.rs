@@ -74,7 +74,7 @@ impl Form {
             Some("changes") => Ok(Some(Self::Changes)),
             Some("" | "true" | "1") => Ok(Some(Self::Whole)),
             Some(other) => Err(Diagnostic::new(Code::Usage, format!("unknown value `watch={}`", other.escape_debug()))
-                .hint("use `watch` for the whole right after each change, or `watch=changes` for the differences")),
+                .hint("use `watch` for the whole state after each change, or `watch=changes` for the differences")),
         }
     }
 }

@@ -318,8 +318,10 @@ fn bytes(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic>
 /// Returns the session in whose name a claim is changed or released.
 fn owner(query: OwnerQuery) -> Result<SessionId, Diagnostic> {
     let named = query.session.as_deref().ok_or_else(|| {
-        Diagnostic::new(Code::Usage, "the request does not name the session of the claim")
-            .hint("add `?session=s42`; to take the right from another session, end it: `tenure session kill s42`")
+        Diagnostic::new(Code::Usage, "the request does not name the session of the claim").hint(
+            "add `?session=s42`; to take the lock or other primitive from another session, end that session: \
+                 `tenure session kill s42`",
+        )
     })?;
     session(named)
 }

@@ -59,45 +59,47 @@ pub const SUBJECTS: [(&str, &[Metric]); 7] = [
 const CLUSTER: &[Metric] = &[
     gauge(
         "tenure_problems",
-        "Problems that `/v1/problems` lists or omits, except `dead-tasks`. Only at nodes with the log.",
+        "Problems that `/v1/problems` lists or omits, except `dead-tasks`. Only nodes that hold the log report this.",
     )
     .by(&["code", "severity"]),
-    gauge("tenure_unchecked", "Checks for these problems that the node could not complete."),
+    gauge("tenure_unchecked", "Checks for problems that the node could not complete."),
     gauge("tenure_has_master", "1 if this node knows a working master, otherwise 0."),
     gauge("tenure_is_master", "1 if this node is the master, otherwise 0."),
-    gauge("tenure_epoch", "The epoch of this node. It grows with every election."),
+    gauge("tenure_epoch", "The epoch (Raft term) of this node. It grows with every election."),
     gauge("tenure_epoch_since_seconds", "Unix time at which this node entered its epoch."),
     counter("tenure_elections_won_total", "Elections that this node has won."),
     gauge("tenure_voters", "Number of voters."),
     gauge("tenure_members", "Nodes that this node sees as `alive`, `suspect`, `unreachable` or `left`.").by(&["state"]),
-    counter("tenure_invariant_violations_total", "Broken promises of the cluster that this node has seen.")
+    counter("tenure_invariant_violations_total", "Violations of the cluster's invariants that this node has detected.")
         .by(&["rule"]),
 ];
 
 const TASKS: &[Metric] = &[
     gauge(
         "tenure_tasks",
-        "Tasks that are waiting (`pending`) or running (`assigned`). Waiting tasks include those that sleep, and those \
-         that a start time, another task or a limit holds back. The kind `other` sums up further kinds.",
+        "Tasks that are waiting (`pending`) or running (`assigned`). Waiting tasks include sleeping tasks, and tasks \
+         that a start time, another task or a limit holds back. The label `kind` is the task type, and the value \
+         `other` sums up all further types.",
     )
     .by(&["kind", "state"]),
-    gauge("tenure_schedule_last_success_seconds", "Unix time at which a run of a schedule was last done.")
+    gauge("tenure_schedule_last_success_seconds", "Unix time at which a run of a schedule last succeeded.")
         .by(&["schedule"]),
     gauge("tenure_schedule_last_due_seconds", "Unix time at which a schedule was last due, unless it is paused.")
         .by(&["schedule"]),
     gauge("tenure_schedule_failures", "Failed or lost runs since the last success, unless the schedule is paused.")
         .by(&["schedule"]),
     gauge("tenure_sleeping_tasks", "Pending tasks that need no worker until a sleep, a signal or their children end."),
-    gauge("tenure_ended_tasks", "Ended tasks whose records still exist: `done`, `failed` or `cancelled`.")
+    gauge("tenure_ended_tasks", "Finished tasks whose records still exist: `done`, `failed` or `cancelled`.")
         .by(&["state"]),
     counter(
         "tenure_task_ends_total",
-        "Tasks that ended `done`, `failed`, `cancelled` or `lost`, counted by the master.",
+        "Tasks that finished as `done`, `failed`, `cancelled` or `lost`, counted by the master.",
     )
     .by(&["state"]),
     counter(
         "tenure_task_retries_total",
-        "Attempts after the first one of their task, counted by the master. One after a wait or a pause does not count.",
+        "Retries of tasks, counted by the master. An attempt that resumes a task after a wait or a pause is not a \
+         retry.",
     ),
     histogram(
         "tenure_task_wait_seconds",
@@ -105,19 +107,27 @@ const TASKS: &[Metric] = &[
          which a start time, another task or a limit holds the task back.",
     ),
     histogram("tenure_task_run_seconds", "Time from the grant of an attempt to its end, counted by the master."),
-    gauge("tenure_resources_offered", "Amount that all workers offer. Memory is in bytes.").by(&["resource"]),
-    gauge("tenure_resources_used", "Amount that running and stopping attempts hold.").by(&["resource"]),
-    gauge("tenure_worker_resources_offered", "Amount that a node or outside worker offers. At most 1,000 series.")
-        .by(&["worker", "worker_name", "resource"]),
-    gauge("tenure_worker_resources_used", "Amount that its attempts hold. At most 1,000 series.").by(&[
-        "worker",
-        "worker_name",
-        "resource",
-    ]),
+    gauge("tenure_resources_offered", "Amount of a resource that all workers offer together. Memory is in bytes.")
+        .by(&["resource"]),
+    gauge("tenure_resources_used", "Amount of a resource that running and stopping attempts hold.").by(&["resource"]),
+    gauge(
+        "tenure_worker_resources_offered",
+        "Amount of a resource that a node or external worker offers. At most 1,000 series.",
+    )
+    .by(&["worker", "worker_name", "resource"]),
+    gauge(
+        "tenure_worker_resources_used",
+        "Amount of a resource that the attempts on a worker hold. At most 1,000 series.",
+    )
+    .by(&["worker", "worker_name", "resource"]),
     gauge("tenure_limit_permits", "Permits of a limit that are in use.").by(&["limit"]),
-    gauge("tenure_limit_permits_max", "Tasks that a limit allows at once. Absent if it has only a rate.")
+    gauge(
+        "tenure_limit_permits_max",
+        "Number of tasks that a limit allows to run concurrently. Absent if the limit has only a rate.",
+    )
+    .by(&["limit"]),
+    gauge("tenure_limit_waiting_tasks", "Tasks that are subject to a limit and do not hold one of its permits.")
         .by(&["limit"]),
-    gauge("tenure_limit_waiting_tasks", "Tasks that name a limit and have no permit of it.").by(&["limit"]),
     gauge("tenure_sole_outputs", "Outputs of commands that are still needed, and that only this node has."),
 ];
 
@@ -130,10 +140,10 @@ const QUOTA: &[Metric] = &[
 
 const ACTORS: &[Metric] = &[
     gauge("tenure_actors", "Durable actors with a stored state.").by(&["kind"]),
-    gauge("tenure_actor_hosts", "Nodes that offer to host a kind of actor.").by(&["kind"]),
+    gauge("tenure_actor_hosts", "Nodes that offer to host an actor type.").by(&["kind"]),
     gauge("tenure_actor_waiting_messages", "Messages in the mailboxes of durable actors.").by(&["kind"]),
     gauge("tenure_actor_timers", "Timers of durable actors.").by(&["kind"]),
-    gauge("tenure_actor_dead_letters", "Messages that were set aside after several failures.").by(&["kind"]),
+    gauge("tenure_actor_dead_letters", "Dead letters: messages to actors that failed permanently.").by(&["kind"]),
     gauge("tenure_singleton_hosts", "Nodes that offer to run a singleton.").by(&["singleton"]),
     gauge("tenure_singleton_waiting_messages", "Messages that are stored for a singleton.").by(&["singleton"]),
     gauge("tenure_shards", "Shards of a set that has members.").by(&["set"]),
@@ -143,7 +153,7 @@ const ACTORS: &[Metric] = &[
 ];
 
 const SESSIONS: &[Metric] = &[
-    gauge("tenure_sessions_witnessed", "Sessions of processes on this machine that this node watches."),
+    gauge("tenure_sessions_witnessed", "Sessions whose processes run on this machine and are monitored by this node."),
     counter("tenure_sessions_proven_dead_total", "Sessions that ended early because their process was dead."),
 ];
 
@@ -154,7 +164,7 @@ const STORAGE: &[Metric] = &[
     gauge("tenure_log_base", "Index of the last entry that was removed from the log."),
     gauge("tenure_revision", "The newest revision that this node has applied. It grows with every change."),
     counter("tenure_store_commits_total", "Commits to the disk."),
-    histogram("tenure_store_commit_seconds", "Duration of a commit to the disk, with its fsync."),
+    histogram("tenure_store_commit_seconds", "Duration of a commit to the disk, including its fsync."),
     histogram("tenure_store_sync_seconds", "Duration of an fsync of the journal."),
     summary("tenure_store_commit_batches", "Batches of log entries in one commit to the disk."),
 ];
@@ -162,7 +172,7 @@ const STORAGE: &[Metric] = &[
 const NETWORK: &[Metric] = &[
     gauge("tenure_round_trip_seconds", "Round-trip time of the last probe of a node that holds the log.")
         .by(&["peer", "peer_id"]),
-    gauge("tenure_history_failing", "1 while this node cannot write its task history, or not fast enough."),
+    gauge("tenure_history_failing", "1 while this node cannot write its task history, or cannot write it fast enough."),
     counter("tenure_link_busy_total", "Messages that were dropped because their link was busy. They are sent again."),
     counter(
         "tenure_links_dropped_total",

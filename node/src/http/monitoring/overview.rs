@@ -25,7 +25,7 @@ async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
     let text = format!(
         "This is Tenure: node {name} of the cluster {cluster}.\n\n\
-         /ui            the page for browsers\n\
+         /ui            the web UI\n\
          /v1/status     the master, and the number of tasks\n\
          /v1/problems   what is wrong\n\
          /v1/members    the nodes\n\

@@ -39,7 +39,7 @@ impl Handshakes {
         let end = self.begin();
         tokio::select! {
             done = tokio::time::timeout(TIMEOUT, self.shake(stream)) => done?,
-            () = end.notified() => Err(io::Error::other("there were too many handshakes at once")),
+            () = end.notified() => Err(io::Error::other("there were too many concurrent handshakes")),
         }
     }
 
@@ -68,7 +68,7 @@ impl Handshakes {
         let why = Diagnostic::new(Code::Usage, ONLY_HTTPS).hint(
             "use an address that begins with `https://`, and trust the certificate that `tenure secret authority` \
              prints; on the node's machine, root and the node's user can also use `--node unix:PATH`, where PATH is \
-             `http.sock` in the data folder or the value of `tenure node --http-socket`",
+             `http.sock` in the data directory or the value of `tenure node --http-socket`",
         );
         stream.write_all(problem::unread(&why).as_bytes()).await?;
         stream.shutdown().await?;
@@ -117,7 +117,7 @@ mod tests {
         let (accepted, _) = listener.accept().await.unwrap();
         let (silent, accepted, connected) =
             tokio::join!(handshakes.accept(silent), handshakes.accept(accepted), client.connect("127.0.0.1", next));
-        assert!(silent.err().unwrap().to_string().contains("too many handshakes"));
+        assert!(silent.err().unwrap().to_string().contains("too many concurrent handshakes"));
         assert!(accepted.is_ok() && connected.is_ok());
     }
 

@@ -73,7 +73,7 @@ impl Socket {
             )
             .hint("choose another path for each node with --http-socket"),
             _ => Diagnostic::new(Code::Config, format!("cannot create the socket {}: {error}", path.display()))
-                .hint("choose a short path in a folder that exists with --http-socket"),
+                .hint("choose a short path in a directory that exists with --http-socket"),
         })
     }
 }
@@ -187,6 +187,6 @@ mod tests {
         assert!(Socket::bind(&path).is_err());
         assert_eq!(fs::read_to_string(&path).unwrap(), "text");
         let why = Socket::bind(&folder.path().join("missing/http.sock")).err().unwrap();
-        assert!(why.hint.unwrap().contains("a folder that exists"));
+        assert!(why.hint.unwrap().contains("a directory that exists"));
     }
 }

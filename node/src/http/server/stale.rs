@@ -31,7 +31,7 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: 
     let is_read = request.method().is_safe();
     if is_read_only && !is_read {
         return Diagnostic::new(Code::Quota, "the disk of this node is full, so it serves only reads")
-            .hint("free some space on the disk of its data folder; the node then continues by itself")
+            .hint("free some space on the disk of its data directory; the node then continues by itself")
             .into_response();
     }
     let mut is_stale = is_read_only;

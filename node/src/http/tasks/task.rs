@@ -62,7 +62,9 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
     let is_other = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
-    let ignored = is_other.then(|| format!("task {id} has this once key: its first input counts, this one is ignored"));
+    let ignored = is_other.then(|| {
+        format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
+    });
     let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
     Ok(Reply::new(recorded).status(status).headers(location))
 }

@@ -236,7 +236,7 @@ async fn a_client_with_the_secret_needs_no_token() {
     assert!(with_secret.get::<types::Tokens>("/v1/tokens").await.unwrap().tokens.is_empty());
     let stranger = client(Credentials::default().secret(keyring("photos")).unwrap());
     let error = stranger.get::<Value>("/livez").await.unwrap_err();
-    assert!(error.causes[0].contains("an authority that this client does not know"), "{error:?}");
+    assert!(error.causes[0].contains("a CA that this client does not know"), "{error:?}");
     let plain = fixture.once(Request::get("/livez")).await.unwrap_err();
     assert!(plain.message.contains("only HTTPS"), "{plain:?}");
 }

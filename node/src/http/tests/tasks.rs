@@ -203,7 +203,8 @@ async fn any_text_can_be_a_once_key() {
     assert_eq!((tasks, &same["id"], &same["fresh"]), (vec![true; 3], &json!("t1"), &json!(false)));
     assert!(same.get("note").is_none(), "{same}");
     let other = in_body("other").await.unwrap();
-    assert_eq!(other["note"], "task t1 has this once key: its first input counts, this one is ignored");
+    let ignored = "task t1 has this idempotency key: it keeps its original input, and the new input is ignored";
+    assert_eq!(other["note"], ignored);
 }
 
 #[tokio::test]

@@ -240,9 +240,10 @@ impl Builder {
                     .hint("leave out --secret, or --join-token"))
             }
             (Some(_), Some(folder), None) => {
-                let why = format!("the data folder {} belongs to a worker that joined with a token", folder.display());
+                let why =
+                    format!("the data directory {} belongs to a worker that joined with a token", folder.display());
                 Err(Diagnostic::new(Code::DataFolder, why)
-                    .hint("choose another folder with --data, or leave out --secret"))
+                    .hint("choose another directory with --data, or leave out --secret"))
             }
             (None, folder, token) => Ok(folder.is_some() || token.is_some()),
             (Some(_), None, None) => Ok(false),

@@ -16,7 +16,7 @@ impl Builder {
         let mut doubts = Vec::new();
         let mut doubt = |message: String, hint: &str| doubts.push(Diagnostic::new(Code::Config, message).hint(hint));
         if let (Storage::Memory, Some(folder)) = (&self.storage, &self.named_folder) {
-            let why = format!("the data folder {} has no effect: `ephemeral()` was called later", folder.display());
+            let why = format!("the data directory {} has no effect: `ephemeral()` was called later", folder.display());
             doubt(why, "remove that call to keep the data");
         }
         if self.http.is_none() && (self.is_https || self.advertise_http.is_some()) {
@@ -31,8 +31,7 @@ impl Builder {
             doubt(format!("no cluster is created with {voters} voters: the number is rounded"), "choose 1, 3, 5 or 7");
         }
         if self.slots > 0 && self.has_too_many_labels_to_detect() {
-            let why =
-                format!("the node detects no processors, memory or GPUs, because it has {} labels", self.labels.len());
+            let why = format!("the node detects no CPUs, memory or GPUs, because it has {} labels", self.labels.len());
             doubt(why, "remove labels: each resource counts as two of them");
         }
         let task_logs::Limits { attempt, node } = self.task_logs;
@@ -56,7 +55,7 @@ mod tests {
     fn a_setting_without_its_effect_is_named() {
         let plain = || Builder::new("photos".into());
         for (builder, said) in [
-            (plain().data_dir("kept").ephemeral(), "the data folder kept has no effect"),
+            (plain().data_dir("kept").ephemeral(), "the data directory kept has no effect"),
             (plain().https(), "no HTTP address"),
             (plain().http("127.0.0.1:0").advertise_http("0.0.0.0:80"), "cannot connect"),
             (plain().store("shared").store_config("keys"), "without a bucket"),

@@ -87,7 +87,7 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
     };
     check().map_err(|error| {
         Diagnostic::new(Code::Config, format!("cannot create the socket {}: {error}", socket.display()))
-            .hint("choose a short path in a folder that exists with --http-socket")
+            .hint("choose a short path in a directory that exists with --http-socket")
     })
 }
 

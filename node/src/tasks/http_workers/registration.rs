@@ -191,7 +191,9 @@ impl HttpWorkers {
         match news {
             News::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
             News::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
-            News::Silent => tracing::info!(worker = %address.worker, "an HTTP worker is silent and was removed"),
+            News::Silent => {
+                tracing::info!(worker = %address.worker, "an external worker stopped responding and was removed")
+            }
             News::Ended(None) => {}
             News::Recall(through) => {
                 let id = id.clone();
@@ -273,7 +275,7 @@ impl HttpWorkers {
             }
             while let Some(left) = left() {
                 if left.is_zero() {
-                    tracing::info!("an HTTP worker is silent and was removed");
+                    tracing::info!("an external worker stopped responding and was removed");
                     return self.remove(&id);
                 }
                 tokio::time::sleep(left).await;

@@ -28,7 +28,7 @@ impl Client {
         let (sender, reply) = oneshot::channel();
         let (body, port) = envelope::seal(message(sender.into()))?;
         let port =
-            port.ok_or_else(|| Error::Invalid("the message is no call; mark its variant with `#[rpc]`".into()))?;
+            port.ok_or_else(|| Error::Invalid("the message is not a call; mark its variant with `#[rpc]`".into()))?;
         let exchange = Exchange::begin(self.clone(), ActorId::singleton(name));
         let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
         let _ = port.send(exchange.reply(id).await?.into());

@@ -78,7 +78,7 @@ async fn live<A: Actor>(
     member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;
     if !was_stopped {
-        tracing::warn!(%fence, "{} has ended by itself, and starts again", member.kind);
+        tracing::warn!(%fence, "{} has stopped on its own, and is being restarted", member.kind);
         member.change(ShardAction::Drain).await?;
     }
     member.tell(HostInput::Stopped(fence));

@@ -113,11 +113,13 @@ impl From<Error> for Diagnostic {
     fn from(error: Error) -> Self {
         let message = error.to_string();
         match error {
-            Error::Stale { .. } => Self::new(Code::Fenced, message)
-                .hint("nothing was written: a newer holder took over; stop, and claim the lock or other right again"),
+            Error::Stale { .. } => Self::new(Code::Fenced, message).hint(
+                "nothing was written: a newer holder took over; stop, and acquire the lock or other primitive \
+                     again",
+            ),
             Error::Unreadable(_) => Self::new(Code::DataFolder, message).hint(
-                "claim the lock or other right again, and write the new fence number into the file to keep out \
-                 earlier holders",
+                "acquire the lock or other primitive again, and write the new fencing token into the file to keep \
+                 out earlier holders",
             ),
             Error::Io { .. } => Self::new(Code::DataFolder, message),
             Error::HardLinks { .. } => {

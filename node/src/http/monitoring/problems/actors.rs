@@ -101,7 +101,8 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
 
 fn full(subject: &str, who: &str, report: &Report) {
     let message = format!("the mailbox of {who} is full, and refuses messages");
-    let hint = "the log of its host shows if a turn hangs or fails; otherwise send less, or to more actors";
+    let hint = "the log of its host shows if a turn hangs or fails; otherwise send fewer messages, or spread \
+                them over more actors";
     report.add(critical_if(true, warning(ProblemCode::MailboxFull, subject, message, hint)));
 }
 

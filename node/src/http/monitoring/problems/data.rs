@@ -69,19 +69,21 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
         Resource::Tasks => (
             share("the records of tasks"),
             "tasks",
-            "remove ended tasks with `tenure task purge --ended` and jobs with `tenure job rm NAME`, keep tasks for a \
-             shorter time",
+            "remove finished tasks with `tenure task purge --ended` and jobs with `tenure job rm NAME`, keep tasks \
+             for a shorter time",
         ),
         Resource::Keys => (
             (ProblemCode::Quota, format!("the quota of {mib} MiB is used up")),
             "keys, locks and counters",
             "delete keys, queue items or actors",
         ),
-        Resource::OnceKeys => (share("the once keys of counters"), "once keys", "wait an hour until they expire"),
+        Resource::OnceKeys => {
+            (share("the idempotency keys of counters"), "idempotency keys", "wait an hour until they expire")
+        }
         Resource::Messages => (
             share("the messages and replies of actors"),
             "messages",
-            "add hosts, keep once keys for a shorter time, delete other data",
+            "add hosts, keep idempotency keys for a shorter time, delete other data",
         ),
         Resource::Replies => (size("unconfirmed replies"), "writes", CLOSE_SESSIONS),
         Resource::Sessions => (count("the cluster", "sessions"), "sessions", CLOSE_SESSIONS),
@@ -92,7 +94,7 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
         Resource::WorkerOffers => (size("the kinds and labels of workers"), "workers", "use fewer or shorter names"),
     };
     if capacity.is_exhausted() {
-        message = format!("{message}; there is little or no room for new {refused}");
+        message = format!("{message}; there is little or no space for new {refused}");
     }
     let raise = if code == ProblemCode::Capacity { "" } else { ", or raise the quota with `tenure quota SIZE`" };
     critical_if(capacity.is_exhausted(), warning(code, "", message, for_role(format!("{remedy}{raise}"))))
@@ -111,8 +113,8 @@ fn problem_of_prefix(PrefixQuota { prefix, quota, taken, .. }: &PrefixQuota) -> 
     })
 }
 
-const REMOVE_STEPS: &str = "steps stay as long as the record of their task: let such tasks end or cancel them, and \
-                            then remove them with `tenure task purge --ended`";
+const REMOVE_STEPS: &str = "steps stay as long as the record of their task: let such tasks finish or cancel them, and \
+     then remove them with `tenure task purge --ended`";
 
 const CLOSE_SESSIONS: &str = "`tenure session ls` shows the clients; stop those that hang or leak sessions";
 

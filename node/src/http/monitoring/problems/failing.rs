@@ -19,7 +19,8 @@ fn problem(worker: NodeId, mut offer: WorkerOffer) -> Option<ClusterProblem> {
     if offer.label.is_empty() {
         offer.label = short(worker);
     }
-    let hint = "repair or drain the worker; few of these tasks go there until one succeeds or it restarts";
+    let hint =
+        "repair or drain the worker; it gets few of these tasks until one of them succeeds or the worker restarts";
     Some(warning(ProblemCode::FailingWorker, &offer.label, offer.failing_in_words()?, hint))
 }
 

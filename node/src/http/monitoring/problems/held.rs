@@ -12,9 +12,10 @@ pub(super) async fn tasks(client: &Client, report: &Report) -> Result<(), Error>
     let count = held_tasks::count(client).await?;
     if count > 0 {
         let tasks = counted(count, "task");
-        let message =
-            format!("the cluster holds {tasks} that may have run, or become needless, before a restore or a recovery");
-        let hint = "`tenure task held ls` shows them; release those that are still to do, and drop the others";
+        let message = format!(
+            "the cluster holds {tasks} that may have run, or become unnecessary, before a restore or a recovery"
+        );
+        let hint = "`tenure task held ls` shows them; release the tasks that still need to run, and drop the others";
         report.add(critical_if(true, warning(ProblemCode::HeldTasks, "", message, hint)));
     }
     Ok(())

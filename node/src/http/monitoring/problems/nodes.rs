@@ -65,7 +65,7 @@ fn voters_down(voters: &[NodeId], members: &[Member], alarms: &[(String, Alarms)
         )),
         None => Some((
             "is down",
-            "start it again with its data folder; if that is lost, replace the node: see `tenure help node remove`",
+            "start it again with its data directory; if that is lost, replace the node: see `tenure help node remove`",
         )),
     };
     let down: Vec<_> = voters.iter().filter_map(|&voter| Some((voter, fault(voter)?))).collect();
@@ -94,7 +94,7 @@ pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
 
 fn disk(name: &str, percent: u8) -> ClusterProblem {
     let message = format!("the disk of {} is {percent} % full", name.escape_debug());
-    let hint = "free space on the disk of its data folder; a node with a full disk accepts no writes";
+    let hint = "free space on the disk of its data directory; a node with a full disk accepts no writes";
     critical_if(percent >= 99, warning(ProblemCode::Disk, name, message, hint))
 }
 
@@ -104,23 +104,23 @@ fn certificate(name: &str, days: u8) -> ClusterProblem {
         days => format!("expires within {}", counted(days, "day")),
     };
     let message = format!("the certificate of {} {end}", name.escape_debug());
-    let hint = "renew it, or that of its authority if that ends first; then send the node SIGHUP";
+    let hint = "renew it, or its CA certificate if that expires first; then send the node SIGHUP";
     critical_if(days <= 1, warning(ProblemCode::Certificate, name, message, hint))
 }
 
 fn one_copy(name: &str, count: u32) -> ClusterProblem {
     let message = format!("{} has the only copy of {}", name.escape_debug(), counted(count, "output"));
-    let hint = "a copy needs another voter with room, and above 16 MiB `tenure node --store`; \
-                `tenure job attach --results` saves outputs; if the node is down, start it or remove it";
+    let hint = "a copy needs another voter with free space, and above 16 MiB `tenure node --store`; `tenure job attach \
+         --results` saves outputs; if the node is down, start it or remove it";
     warning(ProblemCode::OneCopy, name, message, hint)
 }
 
 fn store(name: &str, fault: StoreFault) -> ClusterProblem {
     let (state, hint) = match fault {
         StoreFault::Away => ("cannot be reached", "check the mount or the endpoint; the node's log has the error"),
-        StoreFault::Full => ("is full", "give it more room, or remove jobs with `tenure job rm`"),
+        StoreFault::Full => ("is full", "give it more space, or remove jobs with `tenure job rm`"),
         StoreFault::Denied => {
-            ("refuses access", "check the folder's permissions, or the keys of `tenure node --store-config`")
+            ("refuses access", "check the directory's permissions, or the keys of `tenure node --store-config`")
         }
         StoreFault::Unshared => {
             ("is not seen by another voter", "give all voters the same `tenure node --store`, and check their mounts")

@@ -23,7 +23,7 @@ pub(super) async fn check(count: usize, members: &[Member], client: &Client, rep
     for voter in voters.iter().filter(|voter| voter.offer.never_votes) {
         let name = name_of(members, voter.node);
         let message = format!("{} runs with --never-vote, but no other node has taken its vote", name.escape_debug());
-        let hint = "start a node that may vote, or go on with fewer voters: see `tenure help node demote`";
+        let hint = "start a node that may vote, or continue with fewer voters: see `tenure help node demote`";
         report.add(warning(ProblemCode::UnwantedVote, &name, message, hint));
     }
     Ok(())

@@ -62,12 +62,13 @@ fn blocked((task, kind): &(TaskId, String)) -> ClusterProblem {
 fn paused(PausedTasks { kind, tasks, example, pause, .. }: &PausedTasks) -> ClusterProblem {
     let (tasks, name, why) = (counted(*tasks, "task"), kind.escape_debug(), truncated(&pause.why, CAUSE_MAX));
     let message = format!(
-        "{tasks} of the kind `{name}` cannot go on; {example} is {}: {}",
+        "{tasks} of the kind `{name}` cannot continue; {example} is {}: {}",
         paused_at(&pause.step),
         escaping::line(&why)
     );
     let hint = format!(
-        "no step is undone; remove the cause, or go on with `tenure task resume {example}`; see `tenure explain {example}`"
+        "no step is undone; remove the cause, or continue with `tenure task resume {example}`; see `tenure explain \
+         {example}`"
     );
     ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::PausedTasks, kind, message, hint) }
 }
@@ -98,7 +99,7 @@ mod tests {
     #[test]
     fn paused_tasks_are_reported_with_an_example_and_its_cause() {
         let found = problem("pay", "no\n'number'");
-        let message = r"3 tasks of the kind `order` cannot go on; t7 is paused at the step `pay`: no\n'number'";
+        let message = r"3 tasks of the kind `order` cannot continue; t7 is paused at the step `pay`: no\n'number'";
         assert_eq!((found.code.as_str(), found.message.as_str()), ("paused-tasks", message));
         assert_eq!((found.subject.as_str(), found.task.as_deref()), ("order", Some("t7")));
         assert!(found.hint.ends_with("`tenure explain t7`"), "{}", found.hint);

@@ -97,7 +97,7 @@ fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule
         ),
         SkipReason::Draining => ("its kind accepted no new tasks", "resume the kind with `tenure kind resume KIND`"),
         SkipReason::InDoubt => (
-            "its date was before a restore or a recovery",
+            "its scheduled time was before a restore or a recovery",
             "the lost cluster may have run it; check that before you use `tenure schedule run NAME`",
         ),
         _ => ("the cluster was down or full, or its clock jumped", "to make up for it, use `tenure schedule run NAME`"),

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode, short};
 use protocol::sorting::CollectTree as _;
-use protocol::state::{Demand, LaterDemand, LaterDemands, Requirements, Query, ResourceDemands, Resources, WorkerOffer};
+use protocol::state::{
+    Demand, LaterDemand, LaterDemands, Query, Requirements, ResourceDemands, Resources, WorkerOffer,
+};
 use protocol::waits::{TaskWait, Unfit, WorkerGroup};
 use protocol::{NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -120,7 +122,8 @@ fn avoidance(wait: &TaskWait) -> Option<ClusterProblem> {
         return None;
     }
     let (name, places) = (kind.escape_debug(), names(closest));
-    let message = format!("{task} of the kind `{name}` avoids {places} after a failure, and no other place is free");
+    let message =
+        format!("{task} of the kind `{name}` avoids {places} after a failure, and no other worker or GPU is free");
     let hint = format!("wait, add a worker, or repair and restart that one; see `tenure explain {task}`");
     Some(ClusterProblem { task: Some(task.to_string()), ..warning(ProblemCode::NoWorker, kind, message, hint) })
 }
@@ -129,7 +132,10 @@ fn names(group: &WorkerGroup) -> String {
     place_names(group, |it| if it.name.is_empty() { short(it.worker) } else { it.name.escape_debug().to_string() })
 }
 
-fn problem(Requirements { kind, labels, resources, .. }: &Requirements, Finding { closest, tasks, due }: &Finding) -> ClusterProblem {
+fn problem(
+    Requirements { kind, labels, resources, .. }: &Requirements,
+    Finding { closest, tasks, due }: &Finding,
+) -> ClusterProblem {
     let (why, hint) = match closest.unfit {
         Some(Unfit::LABEL) => {
             let labels = Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}={value}"))).join(" and ");
@@ -150,7 +156,7 @@ fn problem(Requirements { kind, labels, resources, .. }: &Requirements, Finding 
         ),
         _ => (
             format!("none offers {}", shortage(resources, closest)),
-            "start a worker that offers more, or submit them again with less".to_owned(),
+            "start a worker that offers more, or submit the tasks again with lower requirements".to_owned(),
         ),
     };
     let message =

@@ -41,7 +41,7 @@ pub(super) async fn erase(state: HttpState, headers: HeaderMap, (): (), body: Bo
 const REMAINS: [&str; 5] = [
     "other tasks with the same data, such as replays, hooks and children",
     "backups, and the files that clients have saved",
-    "the folders of nodes that never return",
-    "in a store: old versions of objects, and the folder from before a restore or a recovery",
+    "the directories of nodes that never return",
+    "in a store: old versions of objects, and the directory from before a restore or a recovery",
     "the cluster's log for a minute, and then the free space in its files and on the disks",
 ];

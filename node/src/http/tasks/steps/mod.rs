@@ -140,7 +140,7 @@ async fn queue(
 }
 
 async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<ResumeTask>) -> Answer<ResumedTask> {
-    let hint = r#"values are texts, as in {"step": "charge", "value": "42"}"#;
+    let hint = r#"values are strings, as in {"step": "charge", "value": "42"}"#;
     let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
     let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
     state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| about(task, why))?;

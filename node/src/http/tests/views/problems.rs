@@ -117,7 +117,7 @@ async fn the_reasons_of_the_master_are_problems_unless_the_task_waits_for_its_tu
         group
     };
     let unreachable = "warning no worker can run 1 waiting task of the kind `render`: the master cannot reach n2";
-    let avoided = "warning t1 of the kind `render` avoids n2 after a failure, and no other place is free";
+    let avoided = "warning t1 of the kind `render` avoids n2 after a failure, and no other worker or GPU is free";
     let drained = "critical no worker can run 1 waiting task of the kind `render`: the suitable ones are drained or \
                    have no slots: n2";
     for (unfit, time, other, expected) in [
