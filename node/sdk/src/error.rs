@@ -18,7 +18,7 @@ use protocol::{Fence, NodeId, Revision, SessionId};
 use crate::compat::remedies::has_remedy;
 use crate::compat::wording::reworded;
 use crate::job_refusal::JobRefusal;
-use crate::refusal::in_words;
+use crate::refusal::{hint_for_full_task_share, in_words};
 use crate::step_refusal::StepRefusal;
 
 /// The reason why a call to the cluster failed.
@@ -80,13 +80,13 @@ pub enum Error {
     #[error("the task has ended already")]
     Ended,
     /// The lock or other primitive is held by another claim, or other clients are waiting for it.
-    #[error("the lock or other right is not free: {}", newest_holder(*fence))]
+    #[error("the lock or other primitive is not free: {}", newest_holder(*fence))]
     Held {
         /// The fencing token of the newest grant, or zero if there is no holder.
         fence: Fence,
     },
     /// This claim does not hold the lock or other primitive: it has not been granted yet, or it was released or lost.
-    #[error("this client does not hold the lock or other right: {}", newest_holder(*current))]
+    #[error("this client does not hold the lock or other primitive: {}", newest_holder(*current))]
     NotHeld {
         /// The fencing token of the newest grant, or zero if there is no holder.
         current: Fence,
@@ -379,6 +379,10 @@ impl From<Error> for Diagnostic {
             Error::Quota(why) if !has_remedy(&why) => {
                 diagnostic.hint("remove what is no longer needed, or wait until it expires; then try again")
             }
+            Error::Quota(why) => match hint_for_full_task_share(&why) {
+                Some(hint) => diagnostic.hint(hint),
+                None => diagnostic,
+            },
             Error::Denied(_) => diagnostic.hint("use a token that allows this; `tenure token new` creates one"),
             Error::Held { .. } => {
                 diagnostic.hint("wait longer, or try again later; `tenure right ls` shows the holders")
@@ -386,11 +390,12 @@ impl From<Error> for Diagnostic {
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
             Error::OutputUnavailable(_) => diagnostic.hint("try again when the node is back, or run the task again"),
             Error::OutputLost(_) => diagnostic.hint("run the task again"),
-            Error::NoSession(_) => diagnostic.hint("its keys and rights ended with it; open a new session"),
+            Error::NoSession(_) => diagnostic.hint("its ephemeral keys and locks ended with it; open a new session"),
             Error::NoHost(_) => {
                 diagnostic.hint("start a node of the application that has this kind; `tenure actor ls` lists the kinds")
             }
-            Error::NoReply { .. } => diagnostic.hint("repeat the call only with the same once key or Idempotency-Key"),
+            Error::NoReply { .. } => diagnostic
+                .hint("repeat the call only with the same idempotency key (over HTTP, the same Idempotency-Key)"),
             Error::Busy | Error::MailboxFull => diagnostic.hint("try again when some of them have ended"),
             Error::Conflict { current } if current.0 == 0 => {
                 diagnostic.hint("revision 0 means that there is no such key")
@@ -517,6 +522,25 @@ mod tests {
         assert_eq!((why.code, why.is_retryable()), (Code::Busy, true));
         assert_eq!(full(&Room { backlog: mib(400), ..room }, 7), None, "there is room");
         assert_eq!([0, 999, 1_000, 12_345_678].map(grouped), ["0", "999", "1,000", "12,345,678"]);
+    }
+
+    #[test]
+    fn a_full_cluster_blames_finished_tasks_only_if_there_are_some() {
+        let hint = |finished: u32| {
+            let stored = format!(
+                "the cluster is full: tasks and the once keys of counters take 57 of 56 MiB, and {finished} of the \
+                 tasks have ended; keep tasks for a shorter time, or set a higher quota"
+            );
+            let why = Diagnostic::from(Error::from(Refused::Quota(stored.clone())));
+            assert_eq!((why.code, &why.message), (Code::Quota, &stored));
+            why.hint.expect("the refusal has a hint")
+        };
+        let (some, none) = (hint(50), hint(0));
+        assert!(some.starts_with("finished tasks fill the quota"), "{some}");
+        for remedy in ["tenure task purge --ended", "--keep", "tenure quota"] {
+            assert!(some.contains(remedy), "{some}");
+        }
+        assert!(none.starts_with("unfinished tasks") && !none.contains("--ended"), "{none}");
     }
 
     #[test]

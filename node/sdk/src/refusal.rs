@@ -19,7 +19,7 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         RefusalCode::NESTED_HOOK => "a hook cannot have a hook".into(),
         RefusalCode::UNREADABLE_HOOK => "the hook of the task cannot be decoded".into(),
         RefusalCode::PLANNED_HOOK => {
-            "a hook cannot have a once key, a start, a deadline, `after` or `attached_to`".into()
+            "a hook cannot have an idempotency key, a start, a deadline, `after` or `attached_to`".into()
         }
         RefusalCode::PLANNED_UNDO => "an undo task cannot have a start, a deadline, `after` or limits".into(),
         RefusalCode::EXCLUSIVE_SURVIVOR => {
@@ -65,7 +65,9 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         }
         RefusalCode::JOB_NAME => "the name of a job cannot be empty or have control characters".into(),
         RefusalCode::JOB_TASK if *number == 0 => "a submitted task cannot name a job; add it to the job".into(),
-        RefusalCode::JOB_TASK => format!("task {number} of the job cannot have a once key, `after` or `attached_to`"),
+        RefusalCode::JOB_TASK => {
+            format!("task {number} of the job cannot have an idempotency key, `after` or `attached_to`")
+        }
         RefusalCode::JOB_KINDS => {
             "a job can have at most 16 kinds of task, and its retry needs the permission to submit all of them".into()
         }
@@ -122,10 +124,32 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         }
         RefusalCode::DEEP_TREE => format!("a task and its descendants can have at most {MAX_TREE_LEVELS} levels"),
         RefusalCode::KEY_OF_OTHER_METHOD => {
-            format!("the once key belongs to the method `{method}` of this actor; give each method its own key")
+            format!("the idempotency key belongs to the method `{method}` of this actor; give each method its own key")
         }
         code => format!("the cluster has refused with the code {code}, which needs a later release of this client"),
     }
+}
+
+/// Returns the hint for a submission that was rejected because the records of tasks fill their share of the quota.
+/// Returns `None` for any other refusal.
+///
+/// The message of this refusal is stored in the replicated state and cannot change, so the hint explains it.
+pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
+    let figures = message.strip_prefix("the cluster is full: tasks and the once keys of counters take ")?;
+    let (_, rest) = figures.split_once(", and ")?;
+    let (finished, _) = rest.split_once(" of the tasks have ended")?;
+    let raise = "raise the quota with `tenure quota SIZE`";
+    Some(if finished == "0" {
+        format!(
+            "unfinished tasks and the idempotency keys of counters fill the quota; remove waiting tasks with \
+             `tenure task purge`, wait up to an hour for those keys to expire, or {raise}"
+        )
+    } else {
+        format!(
+            "finished tasks fill the quota, because their records count until their retention period ends; remove \
+             them with `tenure task purge --ended --all`, submit tasks with a shorter `--keep`, or {raise}"
+        )
+    })
 }
 
 /// Returns the words for a request beyond the quota of a prefix. Clients wait for room if "the cluster is full"

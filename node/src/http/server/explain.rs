@@ -42,7 +42,10 @@ impl HttpState {
                     self.no_quorum(waited).await.maybe_applied(maybe_applied)
                 }
                 Error::Busy => self.node.client().busy(),
-                Error::Quota(why) => Error::Quota(quota::for_role(why)).into(),
+                Error::Quota(why) => {
+                    let why = Diagnostic::from(Error::Quota(quota::for_role(why)));
+                    Diagnostic { hint: why.hint.map(quota::for_role), ..why }
+                }
                 error => error.into(),
             }
         })
