@@ -19,37 +19,15 @@ mod operations;
 mod queries;
 mod reading;
 mod request;
-mod reserved;
-mod role;
-mod visible;
 
-use serde::{Deserialize, Serialize};
+pub use state::access::{Access, ClientRole, EXEC, HIDDEN};
 
 pub use self::jobs::{depends_on_job, judge_job};
 pub use self::reading::Reading;
 pub use self::request::{NodeRequest, Request};
-pub use self::role::ClientRole;
-pub use self::visible::HIDDEN;
 pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, TaskEffect};
 use crate::types::{SessionId, TaskId};
-
-/// The permissions of a client.
-///
-/// ```
-/// use protocol::access::{Access, ClientRole};
-///
-/// let photos = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
-/// assert_ne!(photos, Access::all());
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Access {
-    /// The role.
-    pub role: ClientRole,
-    /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights, sets of
-    /// shards, jobs, kinds of actor and counters. If it is empty, the client may use all names.
-    pub prefix: String,
-}
 
 /// An object that a request names only by its id, so that its name is not known here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,23 +199,6 @@ impl Judge<'_> {
         Ok(())
     }
 }
-
-impl Access {
-    /// Returns the permissions of a client that may do everything.
-    #[must_use]
-    pub fn all() -> Self {
-        Self { role: ClientRole::Admin, prefix: String::new() }
-    }
-
-    /// Returns true if the client may use this name.
-    #[must_use]
-    pub fn covers(&self, name: &str) -> bool {
-        name.starts_with(&self.prefix)
-    }
-}
-
-/// The kind of tasks that run any command with the rights of the node.
-pub const EXEC: &str = "exec";
 
 #[cfg(test)]
 mod job_tests;

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::durable::SnapMeta;
+pub use crate::state::CHUNK_BYTES;
 use crate::state::State;
 use crate::types::{LogId, NodeId};
 use crate::version::Version;
@@ -128,6 +129,3 @@ pub enum Message {
 /// The number of chunks that one receiver requests at a time. Together they have 512 KiB, the size of the bulk window
 /// of a link.
 pub const WANTED_MAX: u32 = 2;
-/// The largest size of a chunk, in bytes. A single record that is larger gets a chunk of its own. With the headers that
-/// the store and the link add, a chunk fits into 256 KiB: one page of the store, and half a bulk window.
-pub const CHUNK_BYTES: usize = 252 * 1024;

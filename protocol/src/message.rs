@@ -56,6 +56,15 @@ pub enum Class {
 }
 
 impl Body {
+    /// Decodes a message. It is not generic, so the decoders of all messages are compiled only in this crate.
+    ///
+    /// # Errors
+    ///
+    /// [`wire::WireError`] if the bytes are too many, or are no message.
+    pub fn decode(bytes: &[u8]) -> Result<Self, wire::WireError> {
+        wire::decode(bytes, wire::MAX_ENCODED)
+    }
+
     /// Returns the priority class of this message.
     #[must_use]
     pub fn class(&self) -> Class {
@@ -150,6 +159,14 @@ mod tests {
     use crate::durable::Entry;
     use crate::state::Operation;
     use crate::{ClusterTime, Epoch, Fence, Index, LogId, Nanos, Seq, SessionId};
+
+    #[test]
+    fn forms_never_change() {
+        let mut forms = crate::forms::Forms::open(concat!(env!("CARGO_MANIFEST_DIR"), "/src/forms.txt"));
+        forms.check::<Body>("Body");
+        crate::state::inspection::check_forms(&mut forms);
+        forms.finish();
+    }
 
     #[test]
     fn what_keeps_nodes_at_rest_alive_travels_with_the_heartbeats() {

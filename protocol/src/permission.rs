@@ -131,7 +131,8 @@ mod tests {
             Body::ToMaster(ToMaster::Goodbye { session: SessionId(1), begun: Default::default() }),
         ];
         let hook = TaskDefinition::from(TaskSpec::new(EXEC, ""));
-        let options = [(0, Options { on_failure: Some(hook.into()), ..Options::new() }.into())].into();
+        let options =
+            [(0, state::with_fields!(Options { on_failure: Some(hook.into()), ..Options::new() }).into())].into();
         let forbidden = [
             write(Operation::SubmitWith { tasks: vec![TaskSpec::new("a", "")], plans: Default::default(), options }),
             write(Operation::Submit(vec![TaskSpec::new(EXEC, "")])),

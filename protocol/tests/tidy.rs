@@ -6,8 +6,9 @@ use std::fs;
 use std::path::Path;
 
 /// Our crates from the bottom up: the folder, and the crates of ours that it may use.
-const LAYERS: [(&str, &[&str]); 13] = [
-    ("protocol", &[]),
+const LAYERS: [(&str, &[&str]); 14] = [
+    ("state", &[]),
+    ("protocol", &["state"]),
     ("security", &[]),
     ("macros", &[]),
     ("node/platform", &[]),
@@ -42,7 +43,7 @@ const LAYERS: [(&str, &[&str]); 13] = [
 const COMMANDS: [&str; 3] = ["node/cli/src", "node/lab/src", "node/bin"];
 
 /// The folders at the top of the repository, without `target`.
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 14] = [
     ".ci",
     "actors",
     "clients",
@@ -54,6 +55,7 @@ const FOLDERS: [&str; 13] = [
     "packaging",
     "protocol",
     "security",
+    "state",
     "tests",
     "zookeeper",
 ];
@@ -97,20 +99,21 @@ fn a_large_library_is_known_only_where_it_belongs() {
 
 #[test]
 fn the_state_machines_are_pure() {
-    assert_eq!(dependencies("protocol"), ["bincode", "bytes", "crc32c", "imbl", "litemap", "serde", "thiserror"]);
+    assert_eq!(dependencies("state"), ["bincode", "bytes", "crc32c", "imbl", "litemap", "serde", "thiserror"]);
+    assert_eq!(dependencies("protocol"), ["bytes", "crc32c", "litemap", "serde", "state", "thiserror"]);
     assert_eq!(dependencies("zookeeper"), ["base64", "bytes", "md-5", "protocol", "sha1", "sha2"]);
     let impure =
         ["HashMap", "HashSet", "Instant", "SystemTime", "std::net", "std::fs", "std::env", "std::thread", "println!"];
     // These files are used only by tests, which may read files.
-    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "src/forms.rs", "src/coverage.rs"];
-    let mut found = lines_with(&["protocol/src", "zookeeper/src"], &impure, &tests);
+    let tests = ["tests.rs", "consensus/oracle.rs", "founding/search.rs", "base/forms.rs", "base/coverage.rs"];
+    let mut found = lines_with(&["state/src", "protocol/src", "zookeeper/src"], &impure, &tests);
     found.retain(|line| !line.contains("net::SocketAddr"));
     assert_eq!(found, NONE);
 }
 
 #[test]
 fn nothing_is_left_for_later() {
-    let crates = ["protocol/src", "security", "membership", "actors", "zookeeper", "macros", "node"];
+    let crates = ["state/src", "protocol/src", "security", "membership", "actors", "zookeeper", "macros", "node"];
     assert_eq!(lines_with(&crates, &["todo!", "unimplemented!", "dbg!"], &[]), NONE);
 }
 

@@ -17,7 +17,10 @@ fn on(job: &str, action: JobAction) -> Operation {
 
 fn add(kind: &str) -> JobAction {
     let task = JobTask::new(TaskSpec::new(kind, "input").into(), "summary");
-    JobAction::Add { first: 1, tasks: vec![JobTask { source: Some(SourceLine::new(2, kind.to_owned())), ..task }] }
+    JobAction::Add {
+        first: 1,
+        tasks: vec![state::with_fields!(JobTask { source: Some(SourceLine::new(2, kind.to_owned())), ..task })],
+    }
 }
 
 /// Returns each action that makes the state submit a task of this kind.
@@ -28,7 +31,7 @@ fn submitting(kind: &str) -> [JobAction; 4] {
         add(kind),
         JobAction::Retry(Box::new(JobRetry::new([kind.to_owned()].into()))),
         JobAction::Configure(settings.clone()),
-        JobAction::Open(Box::new(NewJob { settings, ..NewJob::new() })),
+        JobAction::Open(Box::new(state::with_fields!(NewJob { settings, ..NewJob::new() }))),
     ]
 }
 
@@ -78,7 +81,7 @@ fn step_actions(name: &str) -> Vec<StepAction> {
     let mut limited = TaskDefinition::from(TaskSpec::new("a/x", ""));
     limited.plan.limits.names.insert(name.into());
     let child = |task| NewChildren::new(1, 1, vec![JobTask::new(task, "")]);
-    let undone = NewChildren { undo: Some(task.clone()), ..NewChildren::new(0, 1, Vec::new()) };
+    let undone = state::with_fields!(NewChildren { undo: Some(task.clone()), ..NewChildren::new(0, 1, Vec::new()) });
     let store = |effect| StepAction::Store { fence, value: "".into(), effects: vec![effect], took: Duration::ZERO };
     vec![
         StepAction::Children { fence, part: Box::new(child(task.clone())) },
@@ -128,7 +131,12 @@ fn a_replay_shows_a_team_no_once_key_of_another() {
 
 #[test]
 fn a_team_sees_neither_the_jobs_nor_the_members_of_another() {
-    let open = |job| on(job, JobAction::Open(Box::new(NewJob { description: "b/command".into(), ..NewJob::new() })));
+    let open = |job| {
+        on(
+            job,
+            JobAction::Open(Box::new(state::with_fields!(NewJob { description: "b/command".into(), ..NewJob::new() }))),
+        )
+    };
     let state = state_after([open("a/job"), open("b/job"), on("a/job", add("b/x")), on("b/job", add("a/x"))]);
     let ask = |query| read(&state, &team("a/"), query).0;
 
@@ -165,10 +173,13 @@ fn a_step_shows_no_more_of_its_child_than_the_job_does() {
     let members = state.query(&query);
     let step_with = |members: Answer| {
         let only_child = <(JobView, Vec<MemberView>)>::try_from(members).unwrap().1.pop().map(Box::new);
-        StepRecord { only_child, ..StepRecord::new("pack".into(), StepKind::Children, 1) }
+        state::with_fields!(StepRecord { only_child, ..StepRecord::new("pack".into(), StepKind::Children, 1) })
     };
     let answers = |step: StepRecord| {
-        [Answer::Step(Box::new(step.clone())), Answer::Steps(StepPage { steps: vec![step], has_more: false })]
+        [
+            Answer::Step(Box::new(step.clone())),
+            Answer::Steps(state::with_fields!(StepPage { steps: vec![step], ..StepPage::default() })),
+        ]
     };
     for access in [team(""), team("a/"), Access { role: ClientRole::Observer, prefix: String::new() }] {
         let seen = answers(step_with(members.clone())).map(|answer| access.visible(answer));
@@ -178,7 +189,7 @@ fn a_step_shows_no_more_of_its_child_than_the_job_does() {
 
 #[test]
 fn an_observer_sees_no_commands() {
-    let new = NewJob { description: "secret".into(), ..NewJob::new() };
+    let new = state::with_fields!(NewJob { description: "secret".into(), ..NewJob::new() });
     let state = state_after([on("job", JobAction::Open(Box::new(new))), on("job", add("x"))]);
     let query = Query::Jobs(JobQuery::Members(JobRef::new("job", None), MemberRange::new(1, 10, MemberFilter::All)));
     for (role, expected) in [(ClientRole::Observer, ("", "")), (ClientRole::Submitter, ("secret", "summary"))] {

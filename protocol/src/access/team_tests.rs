@@ -203,10 +203,16 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
     let (own, _) = read(&state, &team("a/"), query(TaskSearch::default()));
     assert!(matches!(&own, Answer::Found { tasks, next: None, .. } if tasks[0].kind == "a/x"), "{own:?}");
     for (job, schedule) in [(Some("b/frames".to_owned()), None), (None, Some("b/nightly".to_owned()))] {
-        assert!(Reading::begin(&team("a/"), query(TaskSearch { job, schedule, ..TaskSearch::default() })).is_err());
+        assert!(
+            Reading::begin(
+                &team("a/"),
+                query(state::with_fields!(TaskSearch { job, schedule, ..TaskSearch::default() }))
+            )
+            .is_err()
+        );
     }
     for (role, is_allowed) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
-        let search = HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) };
+        let search = state::with_fields!(HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) });
         let access = Access { role, prefix: String::new() };
         assert_eq!(Reading::begin(&access, Query::TaskHistory(Box::new(search))).is_ok(), is_allowed);
     }
@@ -249,22 +255,24 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
 
 #[test]
 fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
-    let task = |kind: &str| PastTask {
-        schedule: Some("b/nightly".into()),
-        job: Some(("b/frames".into(), 1)),
-        key: Some("b/order".into()),
-        ..PastTask::new(
-            1,
-            TaskId(1),
-            kind.into(),
-            crate::state::TaskStage::Done,
-            1,
-            None,
-            None,
-            None,
-            None,
-            "in".into(),
-        )
+    let task = |kind: &str| {
+        state::with_fields!(PastTask {
+            schedule: Some("b/nightly".into()),
+            job: Some(("b/frames".into(), 1)),
+            key: Some("b/order".into()),
+            ..PastTask::new(
+                1,
+                TaskId(1),
+                kind.into(),
+                crate::state::TaskStage::Done,
+                1,
+                None,
+                None,
+                None,
+                None,
+                "in".into(),
+            )
+        })
     };
     let seen_by = |access: Access| {
         let (mut reading, _) = Reading::begin(&access, Query::TaskHistory(Box::new(HistorySearch::new(9)))).unwrap();

@@ -232,7 +232,7 @@ impl Master {
         if let Some(worker) = self.workers.get_mut(&grant.node) {
             let may_run =
                 self.stopping.contains_key(&grant.fence) && worker.ledger.stage(grant.fence) != Some(Stage::Finishing);
-            if may_run && !is_on(Bug::GrantsWhileStopping) {
+            if may_run && !state::mutants::is_on(state::mutants::Bug::GrantsWhileStopping) {
                 worker.ledger.advance(grant.fence, Stage::Stopping);
             } else {
                 worker.ledger.remove(Holder::Attempt(grant.fence));
@@ -283,7 +283,9 @@ impl Master {
         if dispatch == DispatchState::Never {
             // The worker had not heard of the task, so the task did not cause its death.
             self.take_back_unheard(task, fence);
-        } else if record.spec.delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll) {
+        } else if record.spec.delivery == Delivery::AtLeastOnce
+            || state::mutants::is_on(state::mutants::Bug::EvidenceMovesAll)
+        {
             let cause = if self.is_spared(now, task) { ReleaseCause::NotHeld } else { ReleaseCause::Evidence };
             self.releases.insert((task, fence), cause);
         }

@@ -57,7 +57,8 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
     );
     let collected = workers.collected().find(|(_, task)| task.id == id).map(|(node, _)| node);
     let earmarked = workers.earmarks().workers_of(id).to_vec();
-    let mut wait = TaskWait { is_from_master: true, earmarked, ..TaskWait::new(id, requirements.kind.clone()) };
+    let mut wait = TaskWait::new(id, requirements.kind.clone());
+    (wait.is_from_master, wait.earmarked) = (true, earmarked);
     for (&node, worker) in workers.iter() {
         let Some(offer) = worker.session.as_ref().map(|session| &session.offer) else { continue };
         let task = if collected == Some(node) { &collecting } else { &ordinary };

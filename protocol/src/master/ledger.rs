@@ -250,7 +250,9 @@ impl Holding {
     }
 
     pub(super) fn blocker(&self) -> Option<Blocker> {
-        Some(Blocker { ends_by: self.ends_by(), ..Blocker::new(self.task?, self.requirements.kind.clone()) })
+        let mut blocker = Blocker::new(self.task?, self.requirements.kind.clone());
+        blocker.ends_by = self.ends_by();
+        Some(blocker)
     }
 }
 

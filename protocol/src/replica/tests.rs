@@ -139,7 +139,7 @@ fn the_master_answers_why_a_bounded_number_of_tasks_wait() {
 }
 
 fn of_master() -> TaskWait {
-    TaskWait { is_from_master: true, ..TaskWait::new(TaskId(1), "echo".into()) }
+    state::with_fields!(TaskWait { is_from_master: true, ..TaskWait::new(TaskId(1), "echo".into()) })
 }
 
 #[test]

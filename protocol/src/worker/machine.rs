@@ -24,6 +24,7 @@ use super::prefetch::Prefetch;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::mutants::{Bug, is_on};
+use crate::profile::GRACE;
 use crate::profile::shortened;
 use crate::state::compat::shares::Share;
 use crate::state::{
@@ -621,9 +622,6 @@ fn bounded(outcome: Outcome) -> Outcome {
         Outcome::Suspended(suspension) => Outcome::Suspended(suspension.bounded()),
     }
 }
-
-/// Time that a handler has to return after it was told to stop.
-pub const GRACE: Duration = Duration::from_millis(100);
 
 /// Time that an attempt has to end and to report its output, after its timeout or after its node was told to stop.
 pub const LAST_WORDS: Duration = Duration::from_secs(2);

@@ -31,11 +31,12 @@ mod prefetch;
 mod tests;
 mod workers;
 
+pub use crate::profile::GRACE;
 pub(crate) use crate::state::compat::shares::Room;
 pub use crate::state::compat::shares::Share;
 pub use allocations::Allocation;
 pub use loans::LENT_MAX;
-pub use machine::{GRACE, LAST_WORDS, Worker};
+pub use machine::{LAST_WORDS, Worker};
 pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster};
 pub use outside::handout::{Handout, HandoutInput, Unreported};
 pub use outside::intake::Intake;

@@ -651,7 +651,7 @@ fn a_draining_worker_with_a_waiting_parent_starts_a_child_and_no_hook() {
     bench.step(Input::Lend { fence: Fence(1), loan: Loan::ToChildren });
     bench.step(Input::Drain);
     for (fence, depth) in [(2, Depth::HOOK), (3, Depth::TOP.below())] {
-        let options = Options { depth, ..Options::new() }.into();
+        let options = state::with_fields!(Options { depth, ..Options::new() }).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 3].map(Fence));
@@ -662,7 +662,7 @@ fn one_hook_starts_beyond_the_slots() {
     let mut bench = Bench::welcome();
     (1..=3).for_each(|fence| bench.dispatch(fence));
     for fence in [4, 5] {
-        let options = Options { depth: Depth::HOOK, ..Options::new() }.into();
+        let options = state::with_fields!(Options { depth: Depth::HOOK, ..Options::new() }).into();
         bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(fence), options });
     }
     assert_eq!(bench.started(), [1, 2, 4].map(Fence));
@@ -710,7 +710,7 @@ fn a_lent_slot_is_offered_until_a_request_with_it_is_answered() {
 fn in_outage() -> Bench {
     let mut bench = Bench::welcome();
     bench.dispatch(1);
-    let options = crate::state::Options { survive_outage: OUTAGE, ..Default::default() }.into();
+    let options = state::with_fields!(crate::state::Options { survive_outage: OUTAGE, ..Default::default() }).into();
     bench.hear(MASTER, ToWorker::DispatchWith { epoch: Epoch(1), grant: grant(2), options });
     bench.after(own_end());
     assert_eq!(bench.aborted(), [(Fence(1), AbortCause::SessionLost)]);
@@ -771,11 +771,11 @@ fn a_grant_for_a_taken_gpu_goes_back_and_the_offer_lists_that_gpu_until_it_is_fr
     bench.step(Input::LinkUp { node: MASTER });
     bench.greet(1);
     let second = GpuSet::from_iter([1]);
-    let options = Options {
+    let options = state::with_fields!(Options {
         resources: [("gpus", 1)].into_iter().collect(),
         granted_gpus: [(1, second)].into(),
         ..Options::new()
-    };
+    });
     for fence in [1, 2] {
         bench.said();
         bench.hear(

@@ -28,7 +28,7 @@ mod jobs;
 mod load;
 #[cfg(feature = "mutants")]
 mod mutants;
-#[path = "../../src/state/tests/naive_tree/mod.rs"]
+#[path = "../../../state/tests/state/naive_tree/mod.rs"]
 mod naive_tree;
 mod net;
 mod options;
@@ -43,8 +43,6 @@ mod workflows;
 mod world;
 
 use options::{Options, SECOND};
-// The shared module `naive_tree` names these as modules of its crate.
-use protocol::{state, types};
 
 #[test]
 fn a_calm_cluster_elects_replicates_and_runs_tasks() {
@@ -65,7 +63,7 @@ fn a_calm_cluster_wakes_and_undoes_workflows() {
 fn replay() {
     let Some(seed) = number("TENURE_SEED") else { return };
     #[cfg(feature = "mutants")]
-    protocol::mutants::set(mutants::asked());
+    mutants::set(mutants::asked());
     let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS"), number("TENURE_OFFERS")) {
         _ if number("TENURE_JOBS").is_some() => Options::draw_with_jobs,
         _ if number("TENURE_WORKFLOWS").is_some() => Options::draw_with_workflows,

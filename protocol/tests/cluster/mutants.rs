@@ -7,13 +7,44 @@ use std::panic;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use protocol::mutants::{Bug, set};
+use protocol::mutants::Bug::*;
+use protocol::state::mutants::Bug::*;
 use protocol::version::Version;
 
+use self::Bug::{Machine, State};
 use crate::options::{MS, Options, SECOND};
 use crate::run::run;
 use crate::script::play;
 use crate::swarm::cpu_seconds;
+
+/// A deliberate bug in one of the two crates that the simulator runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Bug {
+    State(protocol::state::mutants::Bug),
+    Machine(protocol::mutants::Bug),
+}
+
+impl Bug {
+    fn all() -> impl Iterator<Item = Self> {
+        let of_state = protocol::state::mutants::Bug::ALL.iter().copied().map(State);
+        of_state.chain(protocol::mutants::Bug::ALL.iter().copied().map(Machine))
+    }
+}
+
+impl std::fmt::Debug for Bug {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            State(bug) => bug.fmt(f),
+            Machine(bug) => bug.fmt(f),
+        }
+    }
+}
+
+/// Switches a bug on for this thread, and all others off.
+pub fn set(bug: Option<Bug>) {
+    protocol::state::mutants::set(if let Some(State(bug)) = bug { Some(bug) } else { None });
+    protocol::mutants::set(if let Some(Machine(bug)) = bug { Some(bug) } else { None });
+}
 
 #[test]
 fn every_deliberate_bug_is_found() {
@@ -21,10 +52,10 @@ fn every_deliberate_bug_is_found() {
     // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
-    let elsewhere = [Bug::StaysOutbid, Bug::RetriesWhereItFailed, Bug::SuspectsRunTogether];
+    let elsewhere = [Machine(StaysOutbid), Machine(RetriesWhereItFailed), Machine(SuspectsRunTogether)];
     let scripted: Vec<Bug> = SCRIPTED.iter().chain(STARVING).chain(OF_STEPS).map(|it| it.0).collect();
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && !scripted.contains(bug);
-    let bugs = asked().map_or_else(|| Bug::ALL.iter().copied().filter(is_for_chance).collect(), |bug| vec![bug]);
+    let bugs = asked().map_or_else(|| Bug::all().filter(is_for_chance).collect(), |bug| vec![bug]);
     // Number of seeds in which the swarm must find a bug: about ten minutes of processor time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
     let next = AtomicUsize::new(0);
@@ -85,14 +116,18 @@ fn every_deliberate_bug_that_starves_a_task_is_found() {
 
 /// Bugs that only keep a task waiting, each with the start that it delays and the script that has it.
 const STARVING: &[(Bug, &str, &str)] = &[
-    (Bug::KeepsNoPlaceInJob, "t2#1 starts", include_str!("scripts/resources/m3_a_large_member_keeps_its_place.txt")),
     (
-        Bug::KeepsPermitsBehindParents,
+        Machine(KeepsNoPlaceInJob),
+        "t2#1 starts",
+        include_str!("scripts/resources/m3_a_large_member_keeps_its_place.txt"),
+    ),
+    (
+        State(KeepsPermitsBehindParents),
         "child#1 starts",
         include_str!("scripts/resources/m5_a_child_gets_the_permit_of_a_large_task.txt"),
     ),
     (
-        Bug::EarmarksOnlyWithPermits,
+        Machine(EarmarksOnlyWithPermits),
         "large#1 starts",
         include_str!("scripts/resources/m5_a_task_without_permits_is_not_overtaken.txt"),
     ),
@@ -100,80 +135,88 @@ const STARVING: &[(Bug, &str, &str)] = &[
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[
-    (Bug::ReplacesChangedSchedule, "D50", include_str!("scripts/schedules/d50_two_changes_both_stay.txt")),
-    (Bug::IntervalStaysAhead, "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
-    (Bug::IgnoresDepths, "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
-    (Bug::HasNoExtraSlot, "I13", include_str!("scripts/hooks/m13_a_command_gets_an_extra_slot.txt")),
-    (Bug::LendsToKeepers, "M14", include_str!("scripts/parents/m14_a_loan_opens_no_further_keeper.txt")),
-    (Bug::EndsWithoutChildren, "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
-    (Bug::LendsOnlyToChildren, "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
-    (Bug::KeepsPrefetched, "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),
-    (Bug::PrefetchesAtMostOnce, "D44", include_str!("scripts/outside_workers/d44_at_most_once_is_not_prefetched.txt")),
-    (Bug::ProbesWithLastTry, "M12", include_str!("scripts/retries/m12_a_last_try_is_no_probe.txt")),
-    (Bug::GrantsWhileStopping, "M1", include_str!("scripts/resources/m1_a_stopping_attempt_keeps_its_resources.txt")),
-    (Bug::ForgetsMovedDevices, "M2", include_str!("scripts/resources/m2_a_moved_attempt_keeps_its_gpu.txt")),
-    (Bug::IgnoresShares, "M7", include_str!("scripts/resources/m7_the_least_share_goes_first.txt")),
-    (Bug::BackfillsTooLong, "M8", include_str!("scripts/resources/m8_a_short_task_uses_the_gap.txt")),
-    (Bug::YieldsToAllTenants, "M9", include_str!("scripts/resources/m9_a_flood_starves_no_large_task.txt")),
-    (Bug::EarmarksEverything, "I13", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
-    (Bug::WaitsWithoutReason, "Unexplained", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
-    (Bug::LendsNoProcessors, "I13", include_str!("scripts/resources/m5_a_parent_lends_its_processors.txt")),
-    (Bug::BlamesOrderlyHosts, "H7", include_str!("scripts/actors/h7_a_drain_is_no_crash.txt")),
-    (Bug::OverlapsTurns, "H11", include_str!("scripts/actors/h11_a_removal_starts_no_second_turn.txt")),
-    (Bug::ReplaysAsNew, "H12", include_str!("scripts/actors/h12_a_replay_keeps_its_once_key.txt")),
-    (Bug::AnswersOnlySuccess, "H5", include_str!("scripts/actors/h13_an_answer_comes_back_once.txt")),
-    (Bug::IgnoresHoldovers, "H11", include_str!("scripts/actors/h11_a_long_turn_holds_up_only_its_actor.txt")),
-    (Bug::ReservesAllRoom, "J10", include_str!("scripts/state/j10_reserves_leave_room.txt")),
-    (Bug::IgnoresPrefixQuota, "D52", include_str!("scripts/state/d52_a_prefix_has_a_ceiling.txt")),
-    (Bug::PinsNothing, "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
-    (Bug::HookNeedsRoom, "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
-    (Bug::HookStartsHook, "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),
+    (State(ReplacesChangedSchedule), "D50", include_str!("scripts/schedules/d50_two_changes_both_stay.txt")),
+    (State(IntervalStaysAhead), "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
+    (Machine(IgnoresDepths), "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
+    (Machine(HasNoExtraSlot), "I13", include_str!("scripts/hooks/m13_a_command_gets_an_extra_slot.txt")),
+    (Machine(LendsToKeepers), "M14", include_str!("scripts/parents/m14_a_loan_opens_no_further_keeper.txt")),
+    (Machine(EndsWithoutChildren), "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
+    (Machine(LendsOnlyToChildren), "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
+    (Machine(KeepsPrefetched), "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),
     (
-        Bug::StandbyNeedsNoPermit,
+        State(PrefetchesAtMostOnce),
+        "D44",
+        include_str!("scripts/outside_workers/d44_at_most_once_is_not_prefetched.txt"),
+    ),
+    (Machine(ProbesWithLastTry), "M12", include_str!("scripts/retries/m12_a_last_try_is_no_probe.txt")),
+    (State(GrantsWhileStopping), "M1", include_str!("scripts/resources/m1_a_stopping_attempt_keeps_its_resources.txt")),
+    (Machine(ForgetsMovedDevices), "M2", include_str!("scripts/resources/m2_a_moved_attempt_keeps_its_gpu.txt")),
+    (Machine(IgnoresShares), "M7", include_str!("scripts/resources/m7_the_least_share_goes_first.txt")),
+    (Machine(BackfillsTooLong), "M8", include_str!("scripts/resources/m8_a_short_task_uses_the_gap.txt")),
+    (Machine(YieldsToAllTenants), "M9", include_str!("scripts/resources/m9_a_flood_starves_no_large_task.txt")),
+    (Machine(EarmarksEverything), "I13", include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt")),
+    (
+        Machine(WaitsWithoutReason),
+        "Unexplained",
+        include_str!("scripts/resources/m4_a_wait_for_a_gpu_keeps_only_gpus.txt"),
+    ),
+    (Machine(LendsNoProcessors), "I13", include_str!("scripts/resources/m5_a_parent_lends_its_processors.txt")),
+    (State(BlamesOrderlyHosts), "H7", include_str!("scripts/actors/h7_a_drain_is_no_crash.txt")),
+    (Machine(OverlapsTurns), "H11", include_str!("scripts/actors/h11_a_removal_starts_no_second_turn.txt")),
+    (State(ReplaysAsNew), "H12", include_str!("scripts/actors/h12_a_replay_keeps_its_once_key.txt")),
+    (State(AnswersOnlySuccess), "H5", include_str!("scripts/actors/h13_an_answer_comes_back_once.txt")),
+    (State(IgnoresHoldovers), "H11", include_str!("scripts/actors/h11_a_long_turn_holds_up_only_its_actor.txt")),
+    (State(ReservesAllRoom), "J10", include_str!("scripts/state/j10_reserves_leave_room.txt")),
+    (State(IgnoresPrefixQuota), "D52", include_str!("scripts/state/d52_a_prefix_has_a_ceiling.txt")),
+    (State(PinsNothing), "D30", include_str!("scripts/cluster/d30_a_result_stays_for_its_follower.txt")),
+    (State(HookNeedsRoom), "N1", include_str!("scripts/hooks/n2_a_hook_needs_no_room.txt")),
+    (State(HookStartsHook), "N1", include_str!("scripts/hooks/n3_a_failed_hook_starts_no_hook.txt")),
+    (
+        State(StandbyNeedsNoPermit),
         "D13",
         include_str!("scripts/resources/m15_a_task_without_a_worker_holds_no_permit.txt"),
     ),
-    (Bug::WaitsWithPermits, "IdlePermit", include_str!("scripts/resources/m15_no_permit_is_idle.txt")),
-    (Bug::EvidenceFreesPermits, "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
+    (Machine(WaitsWithPermits), "IdlePermit", include_str!("scripts/resources/m15_no_permit_is_idle.txt")),
+    (State(EvidenceFreesPermits), "D14", include_str!("scripts/tasks/d14_a_key_waits_for_the_session.txt")),
     (
-        Bug::LeaseOutlivesSession,
+        Machine(LeaseOutlivesSession),
         "D19",
         include_str!("scripts/outside_workers/d19_a_node_without_a_master_renews_no_lease.txt"),
     ),
-    (Bug::CountsEveryLoss, "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
-    (Bug::ForgivesEveryLoss, "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
-    (Bug::ForgetsLastFence, "I5", include_str!("scripts/outside_workers/d18_a_move_repeats_no_attempt.txt")),
+    (State(CountsEveryLoss), "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
+    (State(ForgivesEveryLoss), "D47", include_str!("scripts/outside_workers/d47_the_tenth_loss_counts.txt")),
+    (Machine(ForgetsLastFence), "I5", include_str!("scripts/outside_workers/d18_a_move_repeats_no_attempt.txt")),
 ];
 
 /// The bugs of steps, each with the broken rule and the script in which the laws of the swarm find it.
 const OF_STEPS: &[(Bug, &str, &str)] = &[
-    (Bug::StoresStepsTwice, "W1", include_str!("scripts/steps/w1_a_step_is_stored_once.txt")),
-    (Bug::StepsWithoutFence, "W1", include_str!("scripts/steps/w1_a_step_is_stored_once.txt")),
-    (Bug::ForgetsStepErrors, "W2", include_str!("scripts/steps/w2_an_error_is_stored.txt")),
-    (Bug::StepsKeepFailures, "W2", include_str!("scripts/steps/w2_a_step_resets_the_retries.txt")),
-    (Bug::WaitsMoveTheirTime, "W3", include_str!("scripts/steps/w3_a_wait_is_decided_once.txt")),
-    (Bug::SuspensionsUseRetries, "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
-    (Bug::SleepsPastTheEnd, "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
-    (Bug::SleepsWithPermits, "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
-    (Bug::MissesEarlySignals, "W5", include_str!("scripts/steps/w5_an_early_signal_is_kept.txt")),
-    (Bug::OverwritesSignals, "W5", include_str!("scripts/steps/w5_an_early_signal_is_kept.txt")),
-    (Bug::JoinsAtOnce, "W6", include_str!("scripts/steps/w6_a_parent_wakes_once.txt")),
-    (Bug::UndoesStepsForwards, "W7", include_str!("scripts/steps/w7_steps_are_undone_backwards.txt")),
-    (Bug::SparesChildren, "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
-    (Bug::UndoesBesideChildren, "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
-    (Bug::ClosesWithoutKey, "W11", include_str!("scripts/steps/w11_a_closing_task_keeps_its_key.txt")),
-    (Bug::ReplaysUndoneSteps, "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
-    (Bug::ReplaysDecisions, "W9", include_str!("scripts/steps/w9_a_replay_keeps_decisions.txt")),
-    (Bug::ForgetsSuccessors, "D45", include_str!("scripts/replays/d45_a_task_has_one_successor.txt")),
-    (Bug::ForgetsUndoneKeys, "W14", include_str!("scripts/steps/w14_undone_work_gets_new_keys.txt")),
-    (Bug::ReusesUndoneKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
-    (Bug::RenewsChildKeys, "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
-    (Bug::RunsBesideSleepingRun, "W13", include_str!("scripts/steps/w13_a_run_keeps_the_key_of_its_schedule.txt")),
-    (Bug::WakesOnlyForFirst, "W16", include_str!("scripts/events/w16_any_step_wakes_its_task.txt")),
-    (Bug::LoserTakesSignal, "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
-    (Bug::TakesSignalTwice, "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
-    (Bug::RestartDropsSignals, "W19", include_str!("scripts/events/w19_a_restart_loses_no_signal.txt")),
-    (Bug::RestartKeepsKeys, "W19", include_str!("scripts/events/w19_a_restart_makes_work_final.txt")),
+    (State(StoresStepsTwice), "W1", include_str!("scripts/steps/w1_a_step_is_stored_once.txt")),
+    (State(StepsWithoutFence), "W1", include_str!("scripts/steps/w1_a_step_is_stored_once.txt")),
+    (State(ForgetsStepErrors), "W2", include_str!("scripts/steps/w2_an_error_is_stored.txt")),
+    (State(StepsKeepFailures), "W2", include_str!("scripts/steps/w2_a_step_resets_the_retries.txt")),
+    (State(WaitsMoveTheirTime), "W3", include_str!("scripts/steps/w3_a_wait_is_decided_once.txt")),
+    (State(SuspensionsUseRetries), "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
+    (State(SleepsPastTheEnd), "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
+    (State(SleepsWithPermits), "W4", include_str!("scripts/steps/w4_a_sleeper_holds_nothing.txt")),
+    (State(MissesEarlySignals), "W5", include_str!("scripts/steps/w5_an_early_signal_is_kept.txt")),
+    (State(OverwritesSignals), "W5", include_str!("scripts/steps/w5_an_early_signal_is_kept.txt")),
+    (State(JoinsAtOnce), "W6", include_str!("scripts/steps/w6_a_parent_wakes_once.txt")),
+    (State(UndoesStepsForwards), "W7", include_str!("scripts/steps/w7_steps_are_undone_backwards.txt")),
+    (State(SparesChildren), "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
+    (State(UndoesBesideChildren), "W8", include_str!("scripts/steps/w8_an_end_reaches_the_tree.txt")),
+    (State(ClosesWithoutKey), "W11", include_str!("scripts/steps/w11_a_closing_task_keeps_its_key.txt")),
+    (State(ReplaysUndoneSteps), "W9", include_str!("scripts/steps/w9_a_replay_takes_steps_over.txt")),
+    (State(ReplaysDecisions), "W9", include_str!("scripts/steps/w9_a_replay_keeps_decisions.txt")),
+    (State(ForgetsSuccessors), "D45", include_str!("scripts/replays/d45_a_task_has_one_successor.txt")),
+    (State(ForgetsUndoneKeys), "W14", include_str!("scripts/steps/w14_undone_work_gets_new_keys.txt")),
+    (State(ReusesUndoneKeys), "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
+    (State(RenewsChildKeys), "W12", include_str!("scripts/steps/w12_a_child_keeps_its_key.txt")),
+    (State(RunsBesideSleepingRun), "W13", include_str!("scripts/steps/w13_a_run_keeps_the_key_of_its_schedule.txt")),
+    (State(WakesOnlyForFirst), "W16", include_str!("scripts/events/w16_any_step_wakes_its_task.txt")),
+    (State(LoserTakesSignal), "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
+    (State(TakesSignalTwice), "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
+    (State(RestartDropsSignals), "W19", include_str!("scripts/events/w19_a_restart_loses_no_signal.txt")),
+    (State(RestartKeepsKeys), "W19", include_str!("scripts/events/w19_a_restart_makes_work_final.txt")),
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
@@ -181,64 +224,66 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
 fn options(bug: Bug, seed: u64) -> Options {
     let drawn = Options::draw(seed);
     match bug {
-        Bug::RaisesForOldRuns | Bug::AdmitsOldBuilds => {
+        Machine(RaisesForOldRuns) | State(AdmitsOldBuilds) => {
             Options { upgrade: 40, crash: 4, replace_after: 4 * SECOND, has_only_slow_disks: false, ..drawn }
         }
         // Few seeds draw plans, and not all of their clusters have them from the beginning.
-        Bug::StartsEarly
-        | Bug::TicksTwice
-        | Bug::ChangeLosesTicks
-        | Bug::ScheduleOverlaps
-        | Bug::FailureReleases
-        | Bug::KeepsPermits
-        | Bug::CountsRunningOnly
-        | Bug::WindowNeverEnds
-        | Bug::SharesKeys
-        | Bug::GrantsPausedKinds
-        | Bug::GrantsToDrained
-        | Bug::AcceptsWhileDraining
-        | Bug::RunsBesideUndo
-        | Bug::UndoesResults
-        | Bug::FreesBeforeTheStop
-        | Bug::ConfirmsStopEarly
-        | Bug::ReportsWithoutFence
-        | Bug::TellsNoDate
-        | Bug::KeepsWrongDate
-        | Bug::StartsAfterDeadline
-        | Bug::DropsDatesSilently
-        | Bug::SkipsMissedDates
-        | Bug::UndoesForwards => Options { plans: 300, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn },
-        Bug::ReusesNumbers
-        | Bug::KeepsHalfATransaction
-        | Bug::ExpiresWithChildren
-        | Bug::ObeysOldConnections
-        | Bug::PlainIgnoresAccess
-        | Bug::ReadsOldTree => Options::draw_with_zookeeper(seed),
-        Bug::GrantsRevokedShards
-        | Bug::ReleasesBeforeTheStop
-        | Bug::MovesShardsInVain
-        | Bug::CommitsWithoutFence
-        | Bug::IgnoresStamps
-        | Bug::SkipsFailedMessages
-        | Bug::KeepsHalfATurn
-        | Bug::DropsDeadLetters
-        | Bug::DeliversCancelledTimers
-        | Bug::ForgetsActorReplies
-        | Bug::IgnoresOnceOfCalls
-        | Bug::PassesBeforeTaking => Options::draw_with_actors(seed),
+        State(StartsEarly)
+        | State(TicksTwice)
+        | State(ChangeLosesTicks)
+        | State(ScheduleOverlaps)
+        | State(FailureReleases)
+        | State(KeepsPermits)
+        | State(CountsRunningOnly)
+        | State(WindowNeverEnds)
+        | State(SharesKeys)
+        | State(GrantsPausedKinds)
+        | State(GrantsToDrained)
+        | State(AcceptsWhileDraining)
+        | State(RunsBesideUndo)
+        | State(UndoesResults)
+        | State(FreesBeforeTheStop)
+        | Machine(ConfirmsStopEarly)
+        | State(ReportsWithoutFence)
+        | Machine(TellsNoDate)
+        | State(KeepsWrongDate)
+        | State(StartsAfterDeadline)
+        | State(DropsDatesSilently)
+        | State(SkipsMissedDates)
+        | State(UndoesForwards) => Options { plans: 300, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn },
+        State(ReusesNumbers)
+        | State(KeepsHalfATransaction)
+        | State(ExpiresWithChildren)
+        | State(ObeysOldConnections)
+        | State(PlainIgnoresAccess)
+        | Machine(ReadsOldTree) => Options::draw_with_zookeeper(seed),
+        State(GrantsRevokedShards)
+        | Machine(ReleasesBeforeTheStop)
+        | State(MovesShardsInVain)
+        | State(CommitsWithoutFence)
+        | State(IgnoresStamps)
+        | Machine(SkipsFailedMessages)
+        | State(KeepsHalfATurn)
+        | State(DropsDeadLetters)
+        | State(DeliversCancelledTimers)
+        | State(ForgetsActorReplies)
+        | State(IgnoresOnceOfCalls)
+        | Machine(PassesBeforeTaking) => Options::draw_with_actors(seed),
         _ if OF_STEPS.iter().any(|it| it.0 == bug) => Options::draw_with_workflows(seed),
-        Bug::IgnoresJobRoom
-        | Bug::JobOverlooksStops
-        | Bug::CancelFiresJobHook
-        | Bug::GrantsPausedJob
-        | Bug::KeepsOldPriority => Options::draw_with_jobs(seed),
-        Bug::GrantsBeyondOffer | Bug::TrustsTheGrant | Bug::NeverEarmarks => Options::draw_with_resources(seed),
-        Bug::OverlooksPendingOffer | Bug::TrustsOldWelcome => Options::draw_with_offers(seed),
-        Bug::HearsFormerNode => {
+        State(IgnoresJobRoom)
+        | State(JobOverlooksStops)
+        | State(CancelFiresJobHook)
+        | State(GrantsPausedJob)
+        | State(KeepsOldPriority) => Options::draw_with_jobs(seed),
+        State(GrantsBeyondOffer) | Machine(TrustsTheGrant) | Machine(NeverEarmarks) => {
+            Options::draw_with_resources(seed)
+        }
+        Machine(OverlooksPendingOffer) | Machine(TrustsOldWelcome) => Options::draw_with_offers(seed),
+        Machine(HearsFormerNode) => {
             Options { programs: 4, cut: 40, speaks: Version::NEWEST, has_only_slow_disks: false, ..drawn }
         }
         // A node must be cut off for longer than a session, while it keeps a client.
-        Bug::RepliesWithoutLease => {
+        Machine(RepliesWithoutLease) => {
             Options { strike: 100 * MS, cut: 40, heal: 10, zookeeper: Some(8), ..Options::draw_with_zookeeper(seed) }
         }
         _ => drawn,
@@ -249,36 +294,36 @@ fn options(bug: Bug, seed: u64) -> Options {
 /// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
-        Bug::JudgesWithoutFence | Bug::CountsFromAnswer | Bug::RaisesWithoutTheSilent => Some(11),
-        Bug::GoodbyeNamesNothing => Some(14),
-        Bug::PlacesTwice => Some(17),
-        Bug::UnknownIsNo => Some(18),
-        Bug::StartsAfterDeadline => Some(23),
-        Bug::NeverReconciles => Some(25),
-        Bug::OutlivesItsSession => Some(26),
-        Bug::ReadsBlindly => Some(33),
-        Bug::AcceptsBelowPromise | Bug::AcceptsAlone => Some(41),
-        Bug::RaisesForOldRuns => Some(47),
-        Bug::ForgetsQuota | Bug::PurgesAssigned => Some(58),
-        Bug::GoodbyeLosesAll => Some(98),
-        Bug::FoundsOnMajority => Some(131),
-        Bug::AwaitsOwnDisk => Some(137),
-        Bug::RefusalSpeaksForAll => Some(163),
-        Bug::AdmitsOldBuilds => Some(175),
-        Bug::HearsFormerNode => Some(225),
-        Bug::FullForAll => Some(248),
+        State(JudgesWithoutFence) | Machine(CountsFromAnswer) | Machine(RaisesWithoutTheSilent) => Some(11),
+        Machine(GoodbyeNamesNothing) => Some(14),
+        Machine(PlacesTwice) => Some(17),
+        Machine(UnknownIsNo) => Some(18),
+        State(StartsAfterDeadline) => Some(23),
+        Machine(NeverReconciles) => Some(25),
+        Machine(OutlivesItsSession) => Some(26),
+        Machine(ReadsBlindly) => Some(33),
+        Machine(AcceptsBelowPromise) | Machine(AcceptsAlone) => Some(41),
+        Machine(RaisesForOldRuns) => Some(47),
+        State(ForgetsQuota) | State(PurgesAssigned) => Some(58),
+        State(GoodbyeLosesAll) => Some(98),
+        Machine(FoundsOnMajority) => Some(131),
+        Machine(AwaitsOwnDisk) => Some(137),
+        Machine(RefusalSpeaksForAll) => Some(163),
+        State(AdmitsOldBuilds) => Some(175),
+        Machine(HearsFormerNode) => Some(225),
+        State(FullForAll) => Some(248),
         _ => None,
     }
 }
 
 /// Returns how many times as many seeds as for other bugs may be needed.
 fn seed_factor(bug: Bug) -> u64 {
-    if matches!(bug, Bug::RaisesForOldRuns | Bug::AdmitsOldBuilds) { 4 } else { 1 }
+    if matches!(bug, Machine(RaisesForOldRuns) | State(AdmitsOldBuilds)) { 4 } else { 1 }
 }
 
 /// Returns the bug that `TENURE_BUG` names.
 pub fn asked() -> Option<Bug> {
     let name = std::env::var("TENURE_BUG").ok()?;
-    let bug = Bug::ALL.iter().copied().find(|bug| format!("{bug:?}") == name);
+    let bug = Bug::all().find(|bug| format!("{bug:?}") == name);
     Some(bug.unwrap_or_else(|| panic!("there is no bug {name}")))
 }

@@ -133,7 +133,7 @@ impl<'a> Blame<'a> {
             Some(Bar::RunsElsewhere(fault)) => {
                 let other =
                     self.running.and_then(|(_, task)| Some(Blocker::new(task?, self.class.requirements.kind.clone())));
-                WaitEnd { time: self.next_probe(fault), ..WaitEnd::after(other) }
+                WaitEnd::after(other).or_at(self.next_probe(fault))
             }
             Some(Bar::Shared(fault)) => {
                 WaitEnd::at(self.next_probe(fault).into_iter().chain(fault.avoided_until()).min())

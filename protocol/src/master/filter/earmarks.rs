@@ -43,7 +43,7 @@ impl<'a> Spare<'a> {
         let tasks = self.binding(task.class.requirements).map(|earmark| cluster.workers.earmarks().task_of(earmark));
         let tasks =
             tasks.filter(|other| other.id != id).map(|other| Blocker::new(other.id, other.requirements.kind.clone()));
-        WaitEnd { time, ..WaitEnd::after(tasks) }
+        WaitEnd::after(tasks).or_at(time)
     }
 
     /// Counts a grant.

@@ -34,6 +34,6 @@ impl Isolation {
     pub(super) fn end(&self, live_tasks: &LiveTasks) -> WaitEnd {
         let Some(Trial { suspect, until }) = self.bars_all.or(self.bars_suspects) else { return WaitEnd::new() };
         let suspect = live_tasks.item(suspect).map(|item| Blocker::new(suspect, item.task.spec.kind.clone()));
-        WaitEnd { time: until, ..WaitEnd::after(suspect) }
+        WaitEnd::after(suspect).or_at(until)
     }
 }

@@ -338,7 +338,8 @@ fn a_broken_gpu_fails_no_long_task_even_under_a_new_master() {
 fn a_worker_whose_default_is_no_retries_gets_no_probes() {
     let mut bench = Bench::with_version(Version::V8);
     bench.greet_both();
-    let defaults = [(echo().kind, PolicyChoices { retries: Some(0), ..PolicyChoices::new() })].into();
+    let defaults =
+        [(echo().kind, state::with_fields!(PolicyChoices { retries: Some(0), ..PolicyChoices::new() }))].into();
     assert_eq!(bench.operate(Operation::DeclareDefaults(B, defaults)), Answer::Ok);
     assert_eq!(run_tasks(&mut bench, 3, &TaskSpec { retries: 1, ..eager() }, B), 3);
     bench.live(&[B, C], TIMEOUT);

@@ -224,7 +224,7 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 1)]);
     bench.ask(("cpus", 4), 0);
     let job = || JobRef::new("job", None);
-    let limited = NewJob { settings: vec![JobSetting::MaxRunning(Some(1))], ..NewJob::new() };
+    let limited = state::with_fields!(NewJob { settings: vec![JobSetting::MaxRunning(Some(1))], ..NewJob::new() });
     bench.operate(Operation::Job(job(), JobAction::Open(Box::new(limited))));
     let sizes = std::iter::once(4).chain([1; 70]);
     let tasks = sizes.map(|cpus| JobTask::new(asking(("cpus", cpus), 0), "")).collect();

@@ -43,7 +43,9 @@ impl HistoryQuestion {
     #[must_use]
     pub fn answer(&self, mut page: HistoryPage) -> (NodeId, Response) {
         page.tasks.retain(|task| !self.erased.contains(task.id));
-        let result = Ok(Answer::TaskHistory(Box::new(HistoryPage { node: self.node, ..page })));
+        let mut page = Box::new(page);
+        page.node = self.node;
+        let result = Ok(Answer::TaskHistory(page));
         (self.waiter.from, Response { origin: self.waiter.origin, leader: self.leader, result })
     }
 }

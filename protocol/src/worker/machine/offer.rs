@@ -155,7 +155,8 @@ impl Worker {
     /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
     /// until a moment ago, or for the extra slot of a hook (M13).
     pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
-        let may_wait = delivery == Delivery::AtLeastOnce || is_on(Bug::PrefetchesAtMostOnce);
+        let may_wait =
+            delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);
         let prefetched = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
         let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX

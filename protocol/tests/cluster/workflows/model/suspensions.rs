@@ -59,7 +59,6 @@ impl Task {
             Suspension::Restart(restart) => {
                 self.restart(&restart.input).unwrap_or_else(|| self.pause_at("", now + STEP_PAUSE, now));
             }
-            other => panic!("no simulated handler ends with {other:?}"),
         }
         // A former leader may have told the handler of the steps of an earlier round.
         self.awaits.retain(|name| self.steps.contains_key(name));

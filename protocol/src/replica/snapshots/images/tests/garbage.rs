@@ -9,7 +9,12 @@ use crate::image::{Message, WANTED_MAX};
 use crate::state::State;
 use crate::types::{Epoch, Index, LogId};
 
-impl Dice {
+trait Garbage {
+    fn number(&mut self) -> u32;
+    fn garbage(&mut self, last: LogId, chunks: &[Bytes]) -> Message;
+}
+
+impl Garbage for Dice {
     fn number(&mut self) -> u32 {
         [0, 1, 2, 3, 4, 7, 1 << 20, u32::MAX][self.below(8) as usize]
     }

@@ -1,9 +1,0 @@
-//! Sums over all tasks: their sizes, their hashes and their snapshot image.
-
-#[cfg(test)]
-mod audit;
-mod hashes;
-mod image;
-mod prefixes;
-mod resources;
-mod sizes;

@@ -1,8 +1,0 @@
-//! Answers to queries about tasks.
-
-pub(super) mod details;
-mod for_master;
-pub(super) mod kinds;
-pub(super) mod search;
-pub(in crate::state) mod survey;
-mod waits;

@@ -1,0 +1,56 @@
+//! The roles of clients.
+
+use serde::{Deserialize, Serialize};
+
+/// The role of a client. Each role may also do everything that the roles before it may do.
+///
+/// ```
+/// use state::access::ClientRole;
+///
+/// assert!(ClientRole::Operator > ClientRole::Submitter);
+/// assert_eq!("admin".parse(), Ok(ClientRole::Admin));
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ClientRole {
+    /// Reads tasks, keys, rights and counters, and sees the state of the cluster.
+    Observer,
+    /// Submits, signals and cancels tasks, runs jobs, and changes keys, sessions, rights and counters.
+    Submitter,
+    /// Runs commands on the nodes (tasks of kind `exec`), and changes the voters, the master and the quota.
+    Operator,
+    /// Creates and revokes tokens, and makes backups, which contain all data.
+    Admin,
+}
+
+impl ClientRole {
+    /// All roles, the lowest first.
+    pub const ALL: [Self; 4] = [Self::Observer, Self::Submitter, Self::Operator, Self::Admin];
+
+    /// Returns the role as one word.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Observer => "observer",
+            Self::Submitter => "submitter",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl std::fmt::Display for ClientRole {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl std::str::FromStr for ClientRole {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|role| role.as_str() == text).ok_or_else(|| {
+            let known = Self::ALL.map(Self::as_str).join(", ");
+            format!("`{}` is not a role; use one of: {known}", text.escape_debug())
+        })
+    }
+}

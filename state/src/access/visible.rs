@@ -1,0 +1,306 @@
+//! The part of an answer that a client with a prefix may see.
+//!
+//! # Invariants
+//!
+//! * For its names, every answer is matched without a wildcard. So a new one does not compile before they are considered.
+//! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
+//! * An observer sees no inputs in tasks, schedules, jobs and the task history, with or without a prefix.
+
+use std::collections::BTreeSet;
+
+use super::{Access, ClientRole};
+use crate::task_history::PastTask;
+use crate::{
+    Answer, Deadlock, DeadlockCause, Description, JobAnswer, JobView, LimitWait, MemberView, ScheduleView, StepRecord,
+    TaskDefinition, TaskDetails, TaskLimits, TaskView, WorkerOffer,
+};
+
+impl Access {
+    /// Returns the answer to an allowed request, without the names that the client may not use.
+    #[must_use]
+    pub fn visible(&self, mut answer: Answer) -> Answer {
+        if self.role == ClientRole::Observer {
+            clear_inputs(&mut answer);
+        }
+        if self.prefix.is_empty() {
+            return answer;
+        }
+        match &mut answer {
+            Answer::Task(task) => self.hide_once_key(&mut task.once_key),
+            Answer::Tasks(tasks) => self.keep_own(tasks),
+            Answer::Found { tasks, tenants, .. } => {
+                self.keep_own(tasks);
+                *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
+            }
+            Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
+            Answer::ScheduleDetails(found) => {
+                for details in found {
+                    let whole = details.schedule.clone();
+self.hide_in_task(&mut details.schedule.task);
+                    details.schedule.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
+details.edition = details.edition.filter(|_| details.schedule == whole);
+                }
+            }
+            Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
+            Answer::LimitWait(wait) => wait.iter_mut().for_each(|wait| self.hide_in_wait(wait)),
+            Answer::Stalls(stalls) => stalls.deadlocks.iter_mut().for_each(|found| self.hide_in_deadlock(found)),
+            Answer::Schedules(schedules) => {
+                schedules.retain(|view| self.covers(&view.name));
+                schedules.iter_mut().for_each(|view| self.hide_in_schedule(view));
+            }
+            Answer::Waits(waits) => {
+                waits.retain(|wait| self.covers(&wait.kind));
+                waits.iter_mut().for_each(|wait| wait.hide_blockers(|kind| self.covers(kind)));
+            }
+            Answer::Jobs(found) => self.hide_in_jobs(found),
+            Answer::Step(step) => self.hide_in_members(only_child(step)),
+            Answer::Steps(page) => self.hide_in_members(page.steps.iter_mut().filter_map(only_child)),
+            Answer::TaskHistory(page) => {
+                page.tasks.retain(|task| self.covers(&task.kind));
+                page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
+            }
+            Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
+            // The quota of a shorter prefix binds the client, too.
+            Answer::PrefixQuotas(all) => all.retain(|it| self.covers(&it.prefix) || self.prefix.starts_with(&it.prefix)),
+            Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
+            Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
+            Answer::Pauses(pauses) => pauses.kinds.retain(|kind, _| self.covers(kind)),
+            Answer::Rights(rights) => rights.retain(|line| self.covers(&line.right.name)),
+            Answer::Sessions(sessions) => sessions.retain(|view| self.covers(&view.about.label)),
+            Answer::Nodes(nodes) => nodes.iter_mut().for_each(|view| self.hide_in_offer(&mut view.offer)),
+            Answer::OutsideWorkers(page) => {
+                page.workers.iter_mut().for_each(|view| self.hide_in_offer(&mut view.worker.offer));
+                page.workers.retain(|view| !view.worker.offer.kinds.is_empty());
+            }
+            Answer::Keys(page) => page.entries.retain(|(key, _)| self.covers_key(key)),
+            Answer::Changes(found) => found.changes.retain(|change| self.covers_key(&change.key)),
+            // These are about the objects that the request has named, and `judge` has decided about those names.
+            Answer::Sequenced { .. }
+            | Answer::Transacted(_)
+            | Answer::Value { .. }
+            | Answer::Events(_)
+            | Answer::Right(_)
+            | Answer::Claim(_)
+            | Answer::TreeChanged(_)
+            | Answer::Path(_)
+            | Answer::Tokens(_)
+            | Answer::Progress(_)
+            | Answer::Runners(_)
+            | Answer::Replayed(_)
+            | Answer::Shards(_)
+            | Answer::Actors(_)
+            | Answer::Counters(_)
+            | Answer::ScheduleRuns(_)
+            | Answer::FailedHooks(_)
+            | Answer::Survey(_)
+            | Answer::ResourceDemands(_)
+            | Answer::LaterDemands(_)
+            | Answer::Refused(_)
+            // These have only ids, numbers and nodes.
+            | Answer::Ok
+            | Answer::Registered(_)
+            | Answer::Renewed { .. }
+            | Answer::Submitted(_)
+            | Answer::Plan(_)
+            | Answer::Calendar(_)
+            | Answer::Version(_)
+            | Answer::Skips(_)
+            | Answer::Stopping(_)
+            | Answer::OutsideAttempts(_)
+            | Answer::Purged { .. }
+            | Answer::Erased(_)
+            | Answer::Written(_)
+            | Answer::Claimed(_)
+            | Answer::Ended(_)
+            | Answer::Waiters(_)
+            | Answer::Counted(_)
+            | Answer::Count(_)
+            | Answer::Summary(_)
+            | Answer::Totals { .. }
+            | Answer::Room(_)
+            | Answer::Capacities(_)
+            | Answer::UsedResources(_)
+            | Answer::Roster(_)
+            | Answer::Workers(_)
+            // Only clients without a prefix get these.
+            | Answer::Frozen(_)
+            | Answer::FrozenChunk(_)
+            | Answer::Erasures(_)
+            | Answer::Joined { .. }
+            | Answer::Connected(_) => {}
+        }
+        answer
+    }
+
+    fn keep_own(&self, tasks: &mut Vec<TaskView>) {
+        tasks.retain(|task| self.covers(&task.kind));
+        tasks.iter_mut().for_each(|task| self.hide_once_key(&mut task.once_key));
+    }
+
+    fn hide_once_key(&self, key: &mut Option<String>) {
+        if let Some(key) = key.as_mut().filter(|key| !self.may_see_once_key(key)) {
+            HIDDEN.clone_into(key);
+        }
+    }
+
+    fn hide_in_details(&self, found: &mut Option<TaskDetails>) {
+        found.take_if(|found| !self.covers(&found.definition.spec.kind));
+        if let Some(found) = found {
+            self.hide_in_task(&mut found.definition);
+            found.view.iter_mut().for_each(|view| self.hide_once_key(&mut view.once_key));
+            found.limit_wait.iter_mut().for_each(|wait| self.hide_in_wait(wait));
+        }
+    }
+
+    fn hide_in_task(&self, task: &mut TaskDefinition) {
+        if !self.covers(&task.spec.kind) {
+            task.clear_input();
+        }
+        self.hide(&mut task.spec.kind);
+        self.hide_once_key(&mut task.spec.once_key);
+        task.options.origin.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
+        task.options.resumes.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
+        self.hide_in_limits(&mut task.plan.limits);
+        // A child has the tenant of its parent, or one that names the kind of an ancestor.
+        let is_child = task.options.is_child;
+        task.options.tenant.take_if(|tenant| is_child && !self.covers(tenant));
+        if let Some(job) = task.options.job.as_mut().filter(|job| !self.covers(&job.name)) {
+            task.options.tenant.take_if(|tenant| *tenant == job.name);
+            self.hide(&mut job.name);
+        }
+        task.options.schedule.iter_mut().chain(&mut task.options.replayed_schedule).for_each(|name| self.hide(name));
+        task.options.on_failure.iter_mut().for_each(|hook| hook.edit(|task| self.hide_in_task(task)));
+        if let Some(notice) = task.options.hook_for.as_deref_mut() {
+            notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
+        }
+    }
+
+    fn hide_in_jobs(&self, answer: &mut JobAnswer) {
+        match answer {
+            JobAnswer::Job(job) => self.hide_in_job(job),
+            JobAnswer::Jobs(jobs) => jobs.iter_mut().for_each(|job| self.hide_in_job(job)),
+            JobAnswer::Members(job, members) => {
+                self.hide_in_job(job);
+                self.hide_in_members(members);
+            }
+            JobAnswer::Retried(_) => {}
+        }
+    }
+
+    fn hide_in_members<'a>(&self, members: impl IntoIterator<Item = &'a mut MemberView>) {
+        members.into_iter().filter(|it| !self.covers(&it.task.kind)).for_each(|it| it.redact(HIDDEN));
+    }
+
+    fn hide_in_job(&self, job: &mut JobView) {
+        if !job.kinds.iter().all(|kind| self.covers(kind)) {
+            job.description.clear();
+        }
+        self.hide_among(&mut job.kinds);
+        job.settings.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
+    }
+
+    fn hide_in_description(&self, found: &mut Option<Description>) {
+        found.take_if(|found| !self.covers(&found.spec.kind));
+        if let Some(found) = found {
+            self.hide_once_key(&mut found.spec.once_key);
+            self.hide_in_limits(&mut found.limits);
+        }
+    }
+
+    fn hide_in_past_task(&self, task: &mut PastTask) {
+        self.hide_once_key(&mut task.key);
+        task.job.iter_mut().map(|(name, _)| name).chain(&mut task.schedule).for_each(|name| self.hide(name));
+    }
+
+    fn hide_in_wait(&self, wait: &mut LimitWait) {
+        wait.limits.iter_mut().map(|view| &mut view.name).chain(&mut wait.one_per).for_each(|name| self.hide(name));
+    }
+
+    fn hide_in_deadlock(&self, deadlock: &mut Deadlock) {
+        if let DeadlockCause::Limit(name) | DeadlockCause::OnePer(name) | DeadlockCause::Job(name) = &mut deadlock.cause
+        {
+            self.hide(name);
+        }
+    }
+
+    fn hide_in_schedule(&self, view: &mut ScheduleView) {
+        if !self.covers(&view.schedule.task.kind) {
+            view.schedule.task.payload.clear();
+        }
+        self.hide(&mut view.schedule.task.kind);
+        self.hide_in_limits(&mut view.schedule.limits);
+    }
+
+    fn hide_in_limits(&self, TaskLimits { names, one_per }: &mut TaskLimits) {
+        self.hide_among(names);
+        one_per.iter_mut().for_each(|name| self.hide(name));
+    }
+
+    fn hide_among(&self, names: &mut BTreeSet<String>) {
+        if !names.iter().all(|name| self.covers(name)) {
+            names.retain(|name| self.covers(name));
+            names.insert(HIDDEN.to_owned());
+        }
+    }
+
+    /// Removes the other kinds of task from the offer of a worker.
+    fn hide_in_offer(&self, offer: &mut WorkerOffer) {
+        offer.kinds.retain(|kind| self.covers(kind));
+        offer.shares.retain(|kind, _| self.covers(kind));
+        offer.failing.take_if(|failing| !self.covers(&failing.kind));
+        offer.failing_scope.take_if(|_| offer.failing.is_none());
+        offer.failing_scope.iter_mut().filter(|scope| scope.job.is_some()).for_each(|scope| self.hide(&mut scope.name));
+    }
+
+    fn hide(&self, name: &mut String) {
+        if !self.covers(name) {
+            HIDDEN.clone_into(name);
+        }
+    }
+}
+
+/// Removes the inputs of tasks, which are for clients that may submit such tasks again.
+fn clear_inputs(answer: &mut Answer) {
+    match answer {
+        Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
+        Answer::Details(found) => found.iter_mut().flatten().for_each(|task| task.input_start = None),
+        Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
+        Answer::ScheduleDetails(found) => {
+            for details in found {
+                // The fingerprint would confirm a guess of the input.
+                details.edition = None;
+                details.schedule.task.clear_input();
+                details.schedule.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());
+            }
+        }
+        Answer::Jobs(JobAnswer::Job(job)) => clear_inputs_of_job(job),
+        Answer::Jobs(JobAnswer::Jobs(jobs)) => jobs.iter_mut().for_each(clear_inputs_of_job),
+        Answer::Jobs(JobAnswer::Members(job, members)) => {
+            clear_inputs_of_job(job);
+            clear_inputs_of_members(members);
+        }
+        Answer::Step(step) => clear_inputs_of_members(only_child(step)),
+        Answer::Steps(page) => clear_inputs_of_members(page.steps.iter_mut().filter_map(only_child)),
+        _ => {}
+    }
+}
+
+fn clear_inputs_of_members<'a>(members: impl IntoIterator<Item = &'a mut MemberView>) {
+    for member in members {
+        (member.summary, member.summary_is_input) = (String::new(), false);
+        member.source.iter_mut().for_each(|line| line.text.clear());
+    }
+}
+
+fn only_child(step: &mut StepRecord) -> Option<&mut MemberView> {
+    step.only_child.as_deref_mut()
+}
+
+fn clear_inputs_of_job(job: &mut JobView) {
+    job.description.clear();
+    job.settings.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());
+}
+
+/// The text in the place of a name that the client may not see. For example, an administrator may put a task of the
+/// client under a limit of another team.
+pub const HIDDEN: &str = "(hidden)";

@@ -1,0 +1,191 @@
+//! Answers: the result of a task or the reply of an actor, delivered to the actor that has asked for it.
+//!
+//! # Invariants
+//!
+//! * The step that ends the task or the message replaces each wait for it by a letter. So an answer arrives once, also
+//!   if the mailbox or the cluster is full (H13 in `docs/internals/rules.md`).
+//! * Only the removal of its actor by an operator ends a wait without an answer.
+
+use bytes::Bytes;
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_ACTOR_VALUE, MAX_FAILURE, shortened};
+use super::records::{Actors, Letter, weight};
+use super::{ActorFailure, ActorId, MessageOrigin};
+use crate::digest::Tag;
+use crate::mutants::{Bug, is_on};
+use crate::table::{Row, Table};
+use crate::types::{MessageId, Revision, TaskId};
+use crate::version::Version;
+use crate::{ClusterChange, State, Step, Submitted, TaskSpec, TaskState};
+
+/// The end of a task or a message that an actor has awaited.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Answered {
+    /// The result or the reply.
+    Value(Bytes),
+    /// The other actor has not handled the message.
+    ActorFailed(ActorFailure),
+    /// The task has failed with this message.
+    TaskFailed(String),
+    /// The task was cancelled for this reason.
+    TaskCancelled(String),
+    /// The task is lost.
+    TaskLost,
+    /// The task is done, but its result has so many bytes that it is no message.
+    TooLarge(u64),
+    /// The task is done, but the cluster has no room for a copy of its result.
+    NoRoom,
+    /// The task has ended, and its record is removed.
+    Expired,
+}
+
+/// The source of an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Awaited {
+    Message(MessageId),
+    Task(TaskId),
+}
+
+/// The source of an answer, or the answer itself if there is nothing to wait for.
+pub(super) type Source = Result<Awaited, Answered>;
+
+/// The source, and the revision at which a wait began. Several actors may await a task with a once key.
+pub(super) type WaitId = (Awaited, Revision);
+
+/// An actor that awaits an answer, and the message with which it gets it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Wait {
+    pub(super) actor: ActorId,
+    pub(super) body: Bytes,
+}
+
+/// All waits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Waits {
+    pub(super) rows: Table<Wait>,
+    by_actor: OrdSet<(ActorId, WaitId)>,
+}
+
+impl State {
+    /// Tells actors of the tasks that a command has ended. Its changes begin at the index `first`.
+    pub(crate) fn answer_actors(&mut self, first: usize, changes: &mut Vec<ClusterChange>) {
+        for index in first..changes.len() {
+            if let ClusterChange::Ended { task, .. } = changes[index] {
+                self.deliver_result(task, changes);
+            }
+        }
+    }
+
+    /// Returns the source of the answer to a submitted task, or a failure if its once key belongs to another kind. The
+    /// failure does not name that kind, which the token of the host may not see.
+    pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> Source {
+        let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
+        match &spec.once_key {
+            Some(key) if !fresh && self.version >= Version::V9 && is_other() => Err(Answered::TaskFailed(shortened(
+                &format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind),
+            ))),
+            _ => Ok(Awaited::Task(task)),
+        }
+    }
+
+    /// Ends the waits for a task if it has ended.
+    pub(super) fn deliver_result(&mut self, task: TaskId, changes: &mut Vec<ClusterChange>) {
+        let waits = &self.actors.waits;
+        let copies = if waits.rows.is_empty() { 0 } else { waits.ids(Awaited::Task(task)).count() };
+        if copies == 0 {
+            return;
+        }
+        let answered = match self.tasks.state(task) {
+            Some(TaskState::Pending { .. } | TaskState::Assigned { .. }) => return,
+            Some(TaskState::Done { output, .. }) => match output.len() {
+                len if len > MAX_ACTOR_VALUE => Answered::TooLarge(len as u64),
+                len if len > MAX_FAILURE && (len * copies) as u64 > self.room_for_hosts() => Answered::NoRoom,
+                _ => Answered::Value(output),
+            },
+            Some(TaskState::Failed { message, .. }) => Answered::TaskFailed(shortened(&message)),
+            Some(TaskState::Cancelled { reason, .. }) => Answered::TaskCancelled(shortened(&reason)),
+            Some(TaskState::Lost { .. }) => Answered::TaskLost,
+            None => Answered::Expired,
+        };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.actors.deliver(Awaited::Task(task), &answered, step);
+    }
+}
+
+impl Actors {
+    /// Lets an actor wait for an answer, or delivers one that is known already.
+    pub(super) fn begin_wait(&mut self, source: Source, wait: Wait, step: &mut Step<'_>) {
+        match source {
+            Ok(awaited) => self.waits.add((awaited, step.grant()), wait),
+            Err(answered) => self.append_answer(wait, answered, step),
+        }
+    }
+
+    /// Replaces the waits for a source by letters.
+    pub(super) fn deliver(&mut self, source: Awaited, answered: &Answered, step: &mut Step<'_>) {
+        for id in self.waits.ids(source).collect::<Vec<_>>() {
+            let wait = self.waits.take(id);
+            if matches!(answered, Answered::Value(_)) || !is_on(Bug::AnswersOnlySuccess) {
+                self.append_answer(wait, answered.clone(), step);
+            }
+        }
+    }
+
+    fn append_answer(&mut self, Wait { actor, body }: Wait, answered: Answered, step: &mut Step<'_>) {
+        self.append_from(MessageOrigin::Answer(Box::new(answered)), &actor, Letter::one_way(body), step);
+    }
+}
+
+impl Waits {
+    pub(super) fn add(&mut self, id: WaitId, wait: Wait) {
+        self.by_actor.insert((wait.actor.clone(), id));
+        self.rows.insert(&id, wait);
+    }
+
+    /// Removes the waits of an actor. Returns false if it had none.
+    pub(super) fn cancel(&mut self, actor: &ActorId) -> bool {
+        let later = self.by_actor.range((actor.clone(), (Awaited::Message(MessageId(0)), Revision(0)))..);
+        let own: Vec<_> = later.map_while(|(of, id)| (of == actor).then_some(*id)).collect();
+        own.iter().for_each(|id| drop(self.take(*id)));
+        !own.is_empty()
+    }
+
+    /// Returns true if an actor awaits the reply to this message.
+    pub(super) fn awaits_reply(&self, id: MessageId) -> bool {
+        self.ids(Awaited::Message(id)).next().is_some()
+    }
+
+    /// Returns the waits for a source, oldest first.
+    pub(super) fn ids(&self, source: Awaited) -> impl Iterator<Item = WaitId> {
+        self.rows.range((source, Revision(0))..=(source, Revision(u64::MAX))).map(|(id, _)| *id)
+    }
+
+    fn take(&mut self, id: WaitId) -> Wait {
+        let wait = self.rows.remove(&id).expect("the caller has found it");
+        self.by_actor.remove(&(wait.actor.clone(), id));
+        wait
+    }
+}
+
+impl Answered {
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Value(value) => value.len(),
+            Self::ActorFailed(failure) => failure.size(),
+            Self::TaskFailed(text) | Self::TaskCancelled(text) => text.len(),
+            Self::TaskLost | Self::TooLarge(_) | Self::NoRoom | Self::Expired => 0,
+        }
+    }
+}
+
+impl Row for Wait {
+    type Key = WaitId;
+
+    const TAG: Tag = Tag::ActorWait;
+
+    fn weight(&self, _: &WaitId) -> u64 {
+        weight(&self.actor, self.body.len())
+    }
+}

@@ -1,0 +1,74 @@
+//! Dead letters: messages that have failed for good, and had no caller to tell.
+//!
+//! # Invariants
+//!
+//! * A dead letter keeps its id, its origin and its once key until an operator removes it, and also through a replay.
+//!   So a repetition under that key tells what has become of the message (H12 in `docs/internals/rules.md`).
+//! * Before cluster version 8, a replay is a new message.
+
+use super::bounds::MAX_MAILBOX_FOR_ACTORS;
+use super::notes::Note;
+use super::records::{Actors, Content, Letter, Reply};
+use super::{ActorFailure, ActorId, DeadLetter, NewMessage};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, MessageId};
+use crate::{ClusterChange, SetId, Step};
+
+impl Actors {
+    /// Takes the first letter out of its mailbox. The failure is its reply, and it is set aside if none is expected.
+    pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
+        let Some((place, letter)) = self.letters_of(actor).next() else { return };
+        let NewMessage { body, is_call, once, keep } = letter.message.clone();
+        let (id, failure) = (self.notes.id_at(place), failure.shortened());
+        let (origin, is_told) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
+        self.complete(actor, std::iter::once(Content::Done(Err(failure.clone()))), step);
+        if is_told || is_on(Bug::DropsDeadLetters) {
+            return;
+        }
+        if self.has_notes {
+            self.notes.add(id, Note { origin, keep: once.map(|_| keep), ..Note::default() });
+            self.keep_reply(id, ClusterTime::NEVER);
+        }
+        let letter = DeadLetter { id, key: actor.key.clone(), body, failure };
+        step.changes.push(ClusterChange::DeadLetter(Box::new((actor.kind.clone(), letter.clone()))));
+        self.add_dead(&actor.kind, letter);
+    }
+
+    /// Appends a dead letter to its mailbox. Returns false if there is no such letter, or no room.
+    pub(super) fn retry_dead(&mut self, kind: &SetId, id: MessageId, step: &mut Step<'_>) -> bool {
+        let Some(DeadLetter { key, body, .. }) = self.dead.get(&(kind.clone(), id)).cloned() else { return false };
+        let (actor, mut letter) = (ActorId { kind: kind.clone(), key }, Letter::one_way(body));
+        if self.waiting(&actor) >= MAX_MAILBOX_FOR_ACTORS {
+            return false;
+        }
+        self.take_dead(kind, id);
+        let place = MessageId(step.grant().0);
+        if self.has_notes && !is_on(Bug::ReplaysAsNew) {
+            let Note { origin, keep, .. } = self.notes.take(id);
+            if let Some(Reply { once, until, .. }) = self.take_reply(id) {
+                (letter.message.once, letter.message.keep) = (once, keep.unwrap_or_else(|| until.since(step.time)));
+            }
+            self.notes.add(id, Note { origin, place: Some(place), ..Note::default() });
+        }
+        self.append_at(&actor, place, letter, step);
+        true
+    }
+
+    /// Removes a dead letter, and lets its once key expire. Returns false if there is no such letter.
+    pub(super) fn remove_dead(&mut self, kind: &SetId, id: MessageId, now: ClusterTime) -> bool {
+        let is_removed = self.take_dead(kind, id).is_some();
+        if is_removed && let Some(keep) = self.notes.take(id).keep {
+            self.keep_reply(id, now + keep);
+        }
+        is_removed
+    }
+}
+
+impl DeadLetter {
+    /// Returns the line for the log of the master.
+    #[doc(hidden)]
+    pub fn in_words(&self, kind: &SetId) -> String {
+        let (Self { id, key, .. }, kind, why) = (self, &kind.name, self.failure.to_string());
+        format!("the message {id} for the actor {key:?} of the kind {kind:?} has become a dead letter: {why:?}")
+    }
+}

@@ -1,0 +1,74 @@
+//! The failure of a message to an actor.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::bounds::shortened;
+
+/// The reason why an actor did not handle a message. The message has changed nothing in a durable actor.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum ActorFailure {
+    /// The handler returned an error, panicked or took too long.
+    #[error("{0}")]
+    Failed(String),
+    /// The code of the host cannot decode the message.
+    #[error("the actor cannot read the message: {0}")]
+    UnreadableMessage(String),
+    /// The code of the host cannot decode the stored state, or the state has a newer version.
+    #[error("the actor cannot read its stored state: {0}")]
+    UnreadableState(String),
+    /// The cluster did not record the turn, because it exceeds a limit.
+    #[error("the turn was not recorded: {0}")]
+    Refused(String),
+    /// Several hosts in a row ended while they handled the message.
+    #[error("several hosts in a row ended while they handled the message")]
+    KillsHosts,
+    /// An operator removed the actor while the message waited.
+    #[error("the actor was removed while the message waited")]
+    Removed,
+    /// The handler has rejected the message. That is final.
+    #[error("{text}")]
+    Rejected {
+        /// The reason, for people.
+        text: String,
+        /// The reason as JSON, in the type of the application.
+        reason: Bytes,
+    },
+}
+
+impl ActorFailure {
+    /// Returns true if a repetition of the message may succeed, and harms no host.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        match self {
+            Self::Failed(_) | Self::UnreadableMessage(_) | Self::UnreadableState(_) | Self::Refused(_) => true,
+            Self::KillsHosts | Self::Removed | Self::Rejected { .. } => false,
+        }
+    }
+
+    /// Returns the failure with a text that is short enough to be stored.
+    #[doc(hidden)]
+    pub fn shortened(mut self) -> Self {
+        if let Self::Failed(text)
+        | Self::UnreadableMessage(text)
+        | Self::UnreadableState(text)
+        | Self::Refused(text)
+        | Self::Rejected { text, .. } = &mut self
+        {
+            *text = shortened(text);
+        }
+        self
+    }
+
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Failed(text) | Self::UnreadableMessage(text) | Self::UnreadableState(text) | Self::Refused(text) => {
+                text.len()
+            }
+            Self::Rejected { text, reason } => 10 + text.len() + reason.len(),
+            Self::KillsHosts | Self::Removed => 0,
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The report in which a host tells the cluster of its work. `reports` judges it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_ACTOR_VALUE, MAX_TIMER_DELAY};
+use super::{ActorFailure, ActorId, ActorRetry};
+use crate::bounds::{check_key, check_size, check_spec};
+use crate::types::{Fence, MessageId, Revision};
+use crate::{Refused, TaskSpec};
+
+/// A report of a host about one [batch](crate::MessageBatch).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HostReport {
+    /// The key of the actor.
+    pub key: Arc<str>,
+    /// The fence of the host's grant.
+    pub fence: Fence,
+    /// The stamp of the batch.
+    pub stamp: Revision,
+    /// The content.
+    pub work: HostWork,
+}
+
+/// The content of a [`HostReport`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HostWork {
+    /// The host is about to run a batch that a former host may have run. So a message that kills its hosts is found.
+    Begin,
+    /// The host has run the first messages of the batch of a durable actor.
+    Turns(Turns),
+    /// The host of a singleton takes the messages up to this one out of the mailbox, before it passes them on.
+    Take(MessageId),
+    /// A singleton has answered a call that its host has taken. The stamp is not used.
+    Reply(MessageId, TurnResult),
+    /// The same as [`Self::Turns`], for a kind with a policy of its own.
+    TurnsUnder(ActorRetry, Turns),
+    /// The host releases the shard, and completes the batches with these keys and stamps. The stamp is not used.
+    Release(Vec<(Arc<str>, Revision)>),
+}
+
+/// Consecutive turns of one durable actor. They are recorded together or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Turns {
+    /// The results of the first messages of the batch, at least one. Only the last one may be a failure that is
+    /// no reply.
+    pub results: Vec<TurnResult>,
+    /// The state after the last successful turn.
+    pub state: StateChange,
+    /// The effects of the successful turns, in order.
+    pub effects: Vec<TurnEffect>,
+}
+
+/// The reply of a turn, or its failure.
+pub type TurnResult = Result<Bytes, ActorFailure>;
+
+/// The change of the stored state of an actor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StateChange {
+    /// The state stays as it is.
+    #[default]
+    Keep,
+    /// The state is replaced. It gets the version with which the host has joined.
+    Set(Bytes),
+    /// The state is deleted.
+    Delete,
+}
+
+/// One change that a turn makes together with the state.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TurnEffect {
+    /// Appends a message to the mailbox of a durable actor.
+    Send(ActorId, Bytes),
+    /// Submits a task.
+    Submit(Box<TaskSpec>),
+    /// Sets or replaces a timer, which sends a message to the actor itself.
+    SetTimer {
+        /// The name of the timer.
+        name: Arc<str>,
+        /// The delay, in cluster time.
+        after: Duration,
+        /// The message.
+        body: Bytes,
+    },
+    /// Removes a timer, and its message if that is in the mailbox already.
+    CancelTimer(Arc<str>),
+    /// Does the same for all timers of the actor.
+    CancelTimers,
+    /// Sends this message to the actor itself when the message or task of the preceding effect has ended.
+    Await(Bytes),
+}
+
+impl HostReport {
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub fn size(&self) -> usize {
+        let content = match &self.work {
+            HostWork::Begin | HostWork::Take(_) => 0,
+            HostWork::Turns(turns) => turns.size(),
+            HostWork::TurnsUnder(_, turns) => 40 + turns.size(),
+            HostWork::Release(running) => running.iter().map(|(key, _)| 15 + key.len()).sum(),
+            HostWork::Reply(_, result) => result_size(result),
+        };
+        50 + self.key.len() + content
+    }
+
+    /// Returns the number of turns and effects, at least one.
+    pub fn steps(&self) -> usize {
+        match &self.work {
+            HostWork::Release(running) => 1 + running.len(),
+            HostWork::Turns(turns) | HostWork::TurnsUnder(_, turns) => 1 + turns.results.len() + turns.effects.len(),
+            HostWork::Begin | HostWork::Take(_) | HostWork::Reply(..) => 1,
+        }
+    }
+
+    /// Returns the effects of the turns.
+    pub fn effects(&self) -> &[TurnEffect] {
+        self.work.turns().map_or(&[], |(turns, _)| &turns.effects)
+    }
+}
+
+impl HostWork {
+    /// Returns the turns of a durable actor, with the policy of its kind.
+    #[must_use]
+    pub fn turns(&self) -> Option<(&Turns, ActorRetry)> {
+        match self {
+            Self::Turns(turns) => Some((turns, ActorRetry::DEFAULT)),
+            Self::TurnsUnder(retry, turns) => Some((turns, *retry)),
+            Self::Begin | Self::Take(_) | Self::Reply(..) | Self::Release(_) => None,
+        }
+    }
+
+    pub(super) fn needs_version_8(&self) -> bool {
+        let is_rejection = |result: &TurnResult| matches!(result, Err(ActorFailure::Rejected { .. }));
+        match self {
+            Self::Begin | Self::Take(_) => false,
+            Self::Reply(_, result) => is_rejection(result),
+            Self::Turns(turns) => {
+                turns.results.iter().any(is_rejection) || turns.effects.iter().any(TurnEffect::is_wait)
+            }
+            Self::TurnsUnder(..) | Self::Release(_) => true,
+        }
+    }
+}
+
+impl Turns {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let state = if let StateChange::Set(state) = &self.state { state.len() } else { 0 };
+        state + self.results.iter().map(result_size).chain(self.effects.iter().map(TurnEffect::size)).sum::<usize>()
+    }
+}
+
+impl TurnEffect {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        30 + match self {
+            Self::Send(actor, body) => actor.size() + body.len(),
+            Self::Submit(task) => task.size(),
+            Self::SetTimer { name, body, .. } => name.len() + body.len(),
+            Self::CancelTimer(name) => name.len(),
+            Self::CancelTimers => 0,
+            Self::Await(body) => body.len(),
+        }
+    }
+
+    /// Returns true if the effect makes the actor wait for an answer.
+    pub fn is_wait(&self) -> bool {
+        matches!(self, Self::Await(_))
+    }
+
+    /// Refuses an effect that can never be recorded.
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        match self {
+            Self::Send(actor, body) => actor.check().and(check_size(body.len(), MAX_ACTOR_VALUE)),
+            Self::Submit(task) => check_spec(task),
+            Self::SetTimer { after, .. } if *after > MAX_TIMER_DELAY => {
+                Err(Refused::Invalid("a timer waits for 100 years at most".into()))
+            }
+            Self::SetTimer { name, body, .. } => check_key(name).and(check_size(body.len(), MAX_ACTOR_VALUE)),
+            Self::CancelTimer(_) | Self::CancelTimers => Ok(()),
+            Self::Await(body) => check_size(body.len(), MAX_ACTOR_VALUE),
+        }
+    }
+}
+
+/// Returns an upper bound of the encoded size of a result, in bytes.
+pub fn result_size(result: &TurnResult) -> usize {
+    10 + result.as_ref().map_or_else(ActorFailure::size, Bytes::len)
+}

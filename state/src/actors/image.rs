@@ -1,0 +1,99 @@
+//! The records of actors in a snapshot image.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::answers::{Wait, WaitId};
+use super::bounds::MAX_TAKEOVERS;
+use super::holdovers::Holdover;
+use super::methods::Method;
+use super::notes::Note;
+use super::records::{Actors, Letter, Mailbox, Reply, Timer};
+use super::stuck::FailedStart;
+use super::{ActorId, ActorState, DeadLetter};
+use crate::SetId;
+use crate::image::Item;
+use crate::types::{MessageId, Revision};
+
+/// One record. An image has the notes first, and the others in the order of these variants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ActorItem {
+    State(ActorId, ActorState),
+    Letter(ActorId, MessageId, Letter),
+    Mailbox(ActorId, Mailbox),
+    Reply(MessageId, Reply),
+    Timer(ActorId, Arc<str>, Timer),
+    Dead(SetId, DeadLetter),
+    Note(MessageId, Note),
+    Wait(WaitId, Wait),
+    Holdover(ActorId, Holdover),
+    FailedStart(SetId, FailedStart),
+    Method(MessageId, Method),
+}
+
+impl Actors {
+    /// Returns all records.
+    pub(crate) fn into_items(self) -> impl Iterator<Item = Item> {
+        let Self { states, letters, mailboxes, replies, timers, dead, notes, waits, holdovers, failed_starts, .. } =
+            self;
+        let notes = notes.rows.into_rows().map(|(id, note)| ActorItem::Note(id, note));
+        notes
+            .chain(states.into_rows().map(|(actor, state)| ActorItem::State(actor, state)))
+            .chain(letters.into_rows().map(|((actor, id), letter)| ActorItem::Letter(actor, id, letter)))
+            .chain(mailboxes.into_rows().map(|(actor, mailbox)| ActorItem::Mailbox(actor, mailbox)))
+            .chain(replies.into_rows().map(|(id, reply)| ActorItem::Reply(id, reply)))
+            .chain(timers.into_rows().map(|((actor, name), timer)| ActorItem::Timer(actor, name, timer)))
+            .chain(dead.into_rows().map(|((kind, _), letter)| ActorItem::Dead(kind, letter)))
+            .chain(waits.rows.into_rows().map(|(id, wait)| ActorItem::Wait(id, wait)))
+            .chain(holdovers.turns.into_rows().map(|(actor, turn)| ActorItem::Holdover(actor, turn)))
+            .chain(failed_starts.into_rows().map(|(singleton, start)| ActorItem::FailedStart(singleton, start)))
+            .chain(self.methods.into_rows().map(|(id, method)| ActorItem::Method(id, method)))
+            .map(Item::Actor)
+    }
+
+    /// Adds a record of a state with this revision. Returns false if it is misplaced, a duplicate, or contradicts another.
+    pub(crate) fn restore(&mut self, item: ActorItem, revision: Revision) -> bool {
+        let before = self.len();
+        match item {
+            ActorItem::State(actor, state) => self.set_state(&actor, state),
+            ActorItem::Letter(actor, id, letter) if self.mailboxes.is_empty() && id.0 <= revision.0 => {
+                self.add_letter(&actor, id, letter);
+            }
+            ActorItem::Mailbox(actor, mailbox) if self.fits(&actor, mailbox) => self.set_mailbox(&actor, mailbox),
+            ActorItem::Reply(id, reply) => self.add_reply(id, reply),
+            ActorItem::Timer(actor, name, timer) => self.add_timer(&actor, &name, timer),
+            ActorItem::Dead(kind, letter) => self.add_dead(&kind, letter),
+            ActorItem::Note(id, note) if self.letters.is_empty() => self.notes.add(id, note),
+            ActorItem::Wait(id, wait) => self.waits.add(id, wait),
+            ActorItem::Holdover(actor, turn) => self.holdovers.add(&actor, turn),
+            ActorItem::FailedStart(singleton, start) => self.set_failed_start(&singleton, Some(start)),
+            ActorItem::Method(id, method) if self.replies.contains_key(&id) => drop(self.methods.insert(&id, method)),
+            ActorItem::Letter(..) | ActorItem::Mailbox(..) | ActorItem::Note(..) | ActorItem::Method(..) => {}
+        }
+        self.len() > before
+    }
+
+    /// Returns true if every letter has its mailbox.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.mailboxes.values().map(|mailbox| mailbox.len as usize).sum::<usize>() == self.letters.len()
+    }
+
+    fn fits(&self, actor: &ActorId, Mailbox { len, takeovers: (takeovers, _), .. }: Mailbox) -> bool {
+        self.letters_of(actor).count() == len as usize && takeovers <= MAX_TAKEOVERS
+    }
+
+    fn len(&self) -> usize {
+        let Self { states, letters, mailboxes, replies, timers, dead, methods, .. } = self;
+        let others =
+            self.notes.rows.len() + self.waits.rows.len() + self.holdovers.turns.len() + self.failed_starts.len();
+        others
+            + states.len()
+            + letters.len()
+            + mailboxes.len()
+            + replies.len()
+            + timers.len()
+            + dead.len()
+            + methods.len()
+    }
+}

@@ -1,0 +1,159 @@
+//! The way of a message into a mailbox and out of it, and the timers that send messages.
+//!
+//! # Invariants
+//!
+//! * An actor has a mailbox exactly if it has letters. Their places give their order (H5 in `docs/internals/rules.md`).
+//! * A mailbox gets a new stamp whenever its first letter or the state of its actor may have changed (H4).
+
+use std::sync::Arc;
+
+use super::answers::Awaited;
+use super::notes::Note;
+use super::records::{Actors, Content, Due, Letter, Mailbox, Phase, Reply, Timer};
+use super::{ActorFailure, ActorId, ActorRetry, Answered, MessageOrigin, NewMessage};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, MessageId};
+use crate::{ClusterChange, Step};
+
+impl Actors {
+    /// Appends a letter to a mailbox.
+    pub(super) fn append(&mut self, actor: &ActorId, letter: Letter, step: &mut Step<'_>) -> MessageId {
+        let id = MessageId(step.grant().0);
+        self.append_at(actor, id, letter, step);
+        id
+    }
+
+    /// Appends a letter that no client has sent.
+    pub(super) fn append_from(
+        &mut self,
+        origin: MessageOrigin,
+        actor: &ActorId,
+        letter: Letter,
+        step: &mut Step<'_>,
+    ) -> MessageId {
+        let id = self.append(actor, letter, step);
+        if self.has_notes {
+            self.notes.add(id, Note { origin, ..Note::default() });
+        }
+        id
+    }
+
+    /// Appends a letter at a place that is newer than all others.
+    pub(super) fn append_at(&mut self, actor: &ActorId, place: MessageId, letter: Letter, step: &mut Step<'_>) {
+        self.add_letter(actor, place, letter);
+        let mailbox = self.mailboxes.get(actor).copied().unwrap_or_else(|| Mailbox::new(stamp(actor, step)));
+        self.set_mailbox(actor, Mailbox { len: mailbox.len + 1, ..mailbox });
+    }
+
+    /// Takes one of the first letters out of a mailbox for each of `contents`, which becomes its reply.
+    pub(super) fn complete(&mut self, actor: &ActorId, contents: impl Iterator<Item = Content>, step: &mut Step<'_>) {
+        let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
+        let done: Vec<_> = self.letters_of(actor).map(|(place, _)| place).zip(contents).collect();
+        let len = len - done.len() as u32;
+        let mut answers = Vec::new();
+        for (place, content) in done {
+            let id = self.notes.id_at(place);
+            if let Content::Done(result) = &content
+                && self.waits.awaits_reply(id)
+            {
+                answers.push((id, result.clone().map_or_else(Answered::ActorFailed, Answered::Value)));
+            }
+            let letter = self.take_letter(actor, place).expect("found above");
+            self.answer(actor, id, letter, content, step);
+        }
+        let phase = if len > 0 { stamp(actor, step) } else { phase };
+        self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
+        // These come last, because the actor may have asked itself.
+        answers.iter().for_each(|(id, answered)| self.deliver(Awaited::Message(*id), answered, step));
+    }
+
+    /// Stores the reply to a letter that has left its mailbox, if a client may ask for one.
+    fn answer(&mut self, actor: &ActorId, id: MessageId, letter: Letter, content: Content, step: &mut Step<'_>) {
+        let Letter { message, timer } = letter;
+        if let Some(name) = timer {
+            self.take_timer(actor, &name);
+        }
+        let NewMessage { body, is_call, once, keep } = message;
+        if (is_call || once.is_some()) && !is_on(Bug::ForgetsActorReplies) {
+            if once.is_some() {
+                self.keep_method(id, &body);
+            }
+            self.add_reply(id, Reply { actor: actor.clone(), once, content, until: step.time + keep });
+            step.changes.push(ClusterChange::Replied(id));
+        }
+    }
+
+    /// Records a failed turn of the first letter, which is tried again if the policy says so (H7).
+    pub(super) fn fail_first(
+        &mut self,
+        actor: &ActorId,
+        failure: ActorFailure,
+        retry: ActorRetry,
+        step: &mut Step<'_>,
+    ) {
+        let Some(&Mailbox { len, failures, singly_through, .. }) = self.mailboxes.get(actor) else { return };
+        let Some((place, first)) = self.letters_of(actor).next() else { return };
+        let Some(pause) = retry.pause(first.message.is_call, &failure, failures) else {
+            return self.give_up_first(actor, failure, step);
+        };
+        if self.has_notes {
+            let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
+            self.notes.set_refusal(place, refusal);
+        }
+        let paused = Mailbox::new(Phase::Paused(step.time + pause));
+        self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });
+    }
+
+    /// Removes a timer. If it has fired, its letter is removed, too (H8).
+    pub(super) fn cancel_timer(&mut self, actor: &ActorId, name: &Arc<str>) {
+        if let Some(Timer::Fired(id)) = self.take_timer(actor, name)
+            && !is_on(Bug::DeliversCancelledTimers)
+            && self.take_letter(actor, id).is_some()
+        {
+            let mailbox = self.mailboxes[actor];
+            self.set_mailbox(actor, Mailbox { len: mailbox.len - 1, ..mailbox });
+        }
+    }
+
+    pub(super) fn cancel_timers(&mut self, actor: &ActorId) {
+        let names: Vec<_> = self.timers_of(actor).map(|(name, _)| name.clone()).collect();
+        names.iter().for_each(|name| self.cancel_timer(actor, name));
+    }
+
+    /// Handles the record with the earliest deadline. Returns false if none is due at `time`.
+    pub(crate) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
+        let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
+        match due {
+            Due::Reply(id) => drop(self.take_reply(id)),
+            Due::FailedStart(singleton) => self.set_failed_start(&singleton, None),
+            Due::Mailbox(actor) => {
+                self.set_mailbox(&actor, Mailbox { phase: stamp(&actor, step), ..self.mailboxes[&actor] });
+            }
+            Due::Timer(actor, name) => {
+                if let Some(Timer::Set(_, body)) = self.take_timer(&actor, &name) {
+                    let letter = Letter { timer: Some(name.clone()), ..Letter::one_way(body) };
+                    let id = self.append_from(MessageOrigin::Actor, &actor, letter, step);
+                    self.add_timer(&actor, &name, Timer::Fired(id));
+                }
+            }
+        }
+        true
+    }
+
+    /// Returns the earliest deadline of a reply, a pause or a timer.
+    pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.deadlines.get_min().map(|(at, _)| *at)
+    }
+}
+
+impl Mailbox {
+    fn new(phase: Phase) -> Self {
+        Self { len: 0, phase, failures: 0, takeovers: Default::default(), singly_through: MessageId(0) }
+    }
+}
+
+/// Takes a new stamp for the mailbox of an actor, and wakes its host.
+pub(super) fn stamp(actor: &ActorId, step: &mut Step<'_>) -> Phase {
+    step.changes.push(ClusterChange::Mail { kind: actor.kind.clone(), shard: actor.shard() });
+    Phase::Ready(step.grant())
+}

@@ -1,0 +1,111 @@
+//! The facts about a message that its letter has no field for, such as its origin.
+//!
+//! A letter is stored under its *place* in the mailbox. That is its id, unless it is a replayed dead letter.
+//!
+//! # Invariants
+//!
+//! * Only a waiting message or a dead letter has a note, and only since cluster version 8.
+
+use std::time::Duration;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::Answered;
+use crate::digest::Tag;
+use crate::table::{Row, Table};
+use crate::types::MessageId;
+
+/// The source of a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MessageOrigin {
+    /// A client has sent it, or the cluster was too old to know.
+    #[default]
+    Client,
+    /// An actor or a timer has sent it.
+    Actor,
+    /// It brings an answer that its actor has awaited.
+    Answer(Box<Answered>),
+}
+
+/// The notes of all messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Notes {
+    pub(super) rows: Table<Note>,
+    /// The ids of the replayed letters, by their places.
+    replayed: OrdMap<MessageId, MessageId>,
+}
+
+/// The note of one message. The default is not stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Note {
+    pub(super) origin: MessageOrigin,
+    /// The place of a replayed letter.
+    pub(super) place: Option<MessageId>,
+    /// The time for which the once key of a dead letter stays after its replay or removal.
+    pub(super) keep: Option<Duration>,
+    /// The limit that its last try has exceeded. The host does not learn that.
+    pub(super) refusal: Option<String>,
+}
+
+impl Notes {
+    pub(super) fn add(&mut self, id: MessageId, note: Note) {
+        if note != Note::default() {
+            self.replayed.extend(note.place.map(|place| (place, id)));
+            self.rows.insert(&id, note);
+        }
+    }
+
+    pub(super) fn take(&mut self, id: MessageId) -> Note {
+        let note = self.rows.remove(&id).unwrap_or_default();
+        if let Some(place) = note.place {
+            self.replayed.remove(&place);
+        }
+        note
+    }
+
+    /// Records why the cluster has refused the last try of the letter at a place, if it has.
+    pub(super) fn set_refusal(&mut self, place: MessageId, refusal: Option<String>) {
+        let id = self.id_at(place);
+        let note = self.take(id);
+        self.add(id, Note { refusal, ..note });
+    }
+
+    /// Returns the id of the letter at a place.
+    pub(super) fn id_at(&self, place: MessageId) -> MessageId {
+        self.replayed.get(&place).copied().unwrap_or(place)
+    }
+
+    /// Returns the place that a message has if it waits.
+    pub(super) fn place_of(&self, id: MessageId) -> MessageId {
+        self.rows.get(&id).and_then(|note| note.place).unwrap_or(id)
+    }
+
+    pub(super) fn origin_of(&self, id: MessageId) -> MessageOrigin {
+        self.rows.get(&id).map(|note| note.origin.clone()).unwrap_or_default()
+    }
+}
+
+impl MessageOrigin {
+    /// Returns an upper bound of the encoded size with its id, in bytes.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Client => 0,
+            Self::Actor => 10,
+            Self::Answer(answered) => 30 + answered.size(),
+        }
+    }
+}
+
+impl Row for Note {
+    type Key = MessageId;
+
+    const TAG: Tag = Tag::MessageNote;
+
+    fn weight(&self, _: &MessageId) -> u64 {
+        NOTE_BYTES + (self.origin.size() + self.refusal.as_ref().map_or(0, String::len)) as u64
+    }
+}
+
+/// Memory of a note without its answer, in bytes.
+const NOTE_BYTES: u64 = 100;

@@ -1,0 +1,167 @@
+//! Operations on actors, by callers, hosts and operators. All of them need [`Version::V6`] at least.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::HostReport;
+use crate::bounds::check_key;
+use crate::types::{MessageId, SessionId};
+use crate::version::Version;
+#[cfg(doc)]
+use crate::{ActorAnswer, Answer};
+use crate::{Refused, SetId, SetPurpose, shard_of};
+
+/// The address of a durable actor or a singleton.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ActorId {
+    /// The kind of the actor, which is also the set of its hosts.
+    pub kind: SetId,
+    /// The key. It is empty for a singleton.
+    pub key: Arc<str>,
+}
+
+/// An operation on the actors of one kind, or on a singleton.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ActorOperation {
+    /// The kind.
+    pub kind: SetId,
+    /// The change.
+    pub action: ActorAction,
+}
+
+/// The change that an [`ActorOperation`] makes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ActorAction {
+    /// Appends messages to the mailbox of an actor, all or none. Answered with [`ActorAnswer::Sent`].
+    Send {
+        /// The key of the actor.
+        key: Arc<str>,
+        /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
+        messages: Vec<NewMessage>,
+        /// Earlier calls to this kind whose replies the caller has. They are deleted, but one with a once key only if
+        /// it is a failure that may pass (H9 in `docs/internals/rules.md`).
+        received: Vec<MessageId>,
+    },
+    /// Reports the work of a host. Each report is judged by itself. Answered with [`ActorAnswer::Judged`].
+    Report {
+        /// The session of the host.
+        session: SessionId,
+        /// The reports.
+        reports: Vec<HostReport>,
+    },
+    /// Removes the state, the timers and the waiting messages of the actor with this key. Answered with [`Answer::Ok`],
+    /// or [`Refused::NotFound`].
+    Remove(Arc<str>),
+    /// Appends these dead letters to their mailboxes again, if there is room. Answered with [`Answer::Count`].
+    RetryDead(Vec<MessageId>),
+    /// Removes these dead letters. Answered with [`Answer::Count`].
+    RemoveDead(Vec<MessageId>),
+    /// Appends messages to the actors with these keys, each by itself. Answered with [`ActorAnswer::SentEach`].
+    SendEach {
+        /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
+        messages: Vec<(Arc<str>, NewMessage)>,
+        /// The same as in [`Self::Send`].
+        received: Vec<MessageId>,
+    },
+    /// Tells operators about the start of a singleton. Answered with [`Answer::Ok`].
+    NoteStart {
+        /// The reason why it has not started. `None` if it has.
+        failure: Option<String>,
+    },
+}
+
+/// A message of a client for an actor.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NewMessage {
+    /// The content.
+    pub body: Bytes,
+    /// True if the sender waits for a reply. The last failure is then its reply.
+    pub is_call: bool,
+    /// A message with the once key of an earlier one to the same actor is not appended, and gets the id of that one.
+    /// It is refused if the two name different methods.
+    pub once: Option<Arc<str>>,
+    /// The time for which the reply and the once key are stored after the turn. At most 30 days.
+    pub keep: Duration,
+}
+
+impl ActorId {
+    /// Returns the address of a durable actor.
+    #[must_use]
+    pub fn durable(kind: impl Into<Arc<str>>, key: impl Into<Arc<str>>) -> Self {
+        Self { kind: SetId::new(SetPurpose::Actors, kind), key: key.into() }
+    }
+
+    /// Returns the address of a singleton.
+    #[must_use]
+    pub fn singleton(name: impl Into<Arc<str>>) -> Self {
+        Self { kind: SetId::new(SetPurpose::Singleton, name), key: Arc::default() }
+    }
+
+    /// Returns the shard whose holder hosts the actor.
+    #[must_use]
+    pub fn shard(&self) -> u32 {
+        shard_of(self.key.as_bytes(), self.kind.purpose.count().unwrap_or(1))
+    }
+
+    /// Refuses an address that no actor can have.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        self.kind.check()?;
+        match self.kind.purpose {
+            SetPurpose::Actors => check_key(&self.key),
+            SetPurpose::Singleton if self.key.is_empty() => Ok(()),
+            SetPurpose::Singleton | SetPurpose::Application => {
+                Err(Refused::Invalid(format!("{} has no actors with keys", self.kind)))
+            }
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.kind.name.len() + self.key.len()
+    }
+}
+
+impl ActorAction {
+    /// The first cluster version with [`Self::SendEach`].
+    pub const SEND_EACH_SINCE: Version = Version::V8;
+}
+
+impl ActorOperation {
+    /// Returns the first cluster version that has this operation.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match &self.action {
+            ActorAction::SendEach { .. } => ActorAction::SEND_EACH_SINCE,
+            ActorAction::NoteStart { .. } => Version::V8,
+            ActorAction::Report { reports, .. } if reports.iter().any(|it| it.work.needs_version_8()) => Version::V8,
+            _ => Version::V6,
+        }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let content = match &self.action {
+            ActorAction::Send { key, messages, received } => {
+                key.len() + messages.iter().map(NewMessage::size).sum::<usize>() + 9 * received.len()
+            }
+            ActorAction::Report { reports, .. } => reports.iter().map(HostReport::size).sum(),
+            ActorAction::Remove(key) => key.len(),
+            ActorAction::RetryDead(messages) | ActorAction::RemoveDead(messages) => 9 * messages.len(),
+            ActorAction::SendEach { messages, received } => {
+                messages.iter().map(|(key, message)| 5 + key.len() + message.size()).sum::<usize>() + 9 * received.len()
+            }
+            ActorAction::NoteStart { failure } => failure.as_ref().map_or(0, String::len),
+        };
+        30 + self.kind.name.len() + content
+    }
+}
+
+impl NewMessage {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        30 + self.body.len() + self.once.as_deref().map_or(0, str::len)
+    }
+}

@@ -1,0 +1,348 @@
+//! The records of actors, and the indexes that follow from them. Only the file of a record changes either.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::answers::Waits;
+use super::bounds::{MAX_TRIES, RECORD_BYTES};
+use super::holdovers::Holdovers;
+use super::methods::Method;
+use super::notes::Notes;
+use super::stuck::FailedStart;
+use super::{ActorCounts, ActorId, ActorState, DeadLetter, NewMessage, TurnResult, result_size};
+use crate::SetId;
+use crate::digest::Tag;
+use crate::table::{Row, Table};
+use crate::types::{ClusterTime, Fence, MessageId, Revision};
+
+/// The data of all durable actors and singletons.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Actors {
+    pub(super) states: Table<ActorState>,
+    pub(super) letters: Table<Letter>,
+    pub(super) mailboxes: Table<Mailbox>,
+    pub(super) replies: Table<Reply>,
+    pub(super) methods: Table<Method>,
+    pub(super) timers: Table<Timer>,
+    pub(super) dead: Table<DeadLetter>,
+    pub(super) notes: Notes,
+    pub(super) waits: Waits,
+    pub(crate) holdovers: Holdovers,
+    pub(super) failed_starts: Table<FailedStart>,
+    /// True if the version of the cluster has notes.
+    pub(super) has_notes: bool,
+    /// True if the version of the cluster ties once keys to methods.
+    pub(super) has_methods: bool,
+    /// True if the version of the cluster lets a caller free the once key of a failure.
+    pub(super) frees_keys: bool,
+    /// The mailboxes whose first letters have failed more often than the default policy allows.
+    pub(super) failing: OrdSet<ActorId>,
+    /// The keys of the mailboxes that are ready, by kind, shard and stamp.
+    pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
+    /// The letters and replies that have a once key.
+    pub(super) once: OrdMap<(ActorId, Arc<str>), MessageId>,
+    pub(super) deadlines: OrdSet<(ClusterTime, Due)>,
+    pub(super) counts: OrdMap<SetId, ActorCounts>,
+}
+
+/// A message in a mailbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Letter {
+    pub(super) message: NewMessage,
+    /// The name of the timer that has sent it.
+    pub(super) timer: Option<Arc<str>>,
+}
+
+/// The progress of an actor that has letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Mailbox {
+    pub(super) len: u32,
+    pub(super) phase: Phase,
+    /// The number of failed turns of the first letter.
+    pub(super) failures: u32,
+    /// The number of hosts that have taken over the first letter, and the fence of the last one.
+    pub(super) takeovers: (u32, Fence),
+    /// The letters up to this one are delivered one by one, because one of them has made a whole batch fail.
+    pub(super) singly_through: MessageId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// The host may run the first letters under this stamp.
+    Ready(Revision),
+    /// The first letter has failed, and is tried again at this time.
+    Paused(ClusterTime),
+}
+
+/// The reply to a message that has left its mailbox.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(super) actor: ActorId,
+    pub(super) once: Option<Arc<str>>,
+    pub(super) content: Content,
+    pub(super) until: ClusterTime,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Content {
+    /// The singleton with this fence has taken the call, and has not answered yet.
+    Owed(Fence),
+    Done(TurnResult),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Timer {
+    /// The timer sends this message at this time.
+    Set(ClusterTime, Bytes),
+    /// The message is in the mailbox, where the actor can still cancel it.
+    Fired(MessageId),
+}
+
+/// A record that waits for a time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Due {
+    Reply(MessageId),
+    Mailbox(ActorId),
+    Timer(ActorId, Arc<str>),
+    FailedStart(SetId),
+}
+
+impl Actors {
+    pub(super) fn set_state(&mut self, actor: &ActorId, state: ActorState) {
+        if self.states.insert(actor, state).is_none() {
+            self.count(&actor.kind, |counts| counts.actors += 1);
+        }
+    }
+
+    pub(super) fn take_state(&mut self, actor: &ActorId) {
+        if self.states.remove(actor).is_some() {
+            self.count(&actor.kind, |counts| counts.actors -= 1);
+        }
+    }
+
+    pub(super) fn add_letter(&mut self, actor: &ActorId, place: MessageId, letter: Letter) {
+        self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), self.notes.id_at(place))));
+        self.letters.insert(&(actor.clone(), place), letter);
+        self.count(&actor.kind, |counts| counts.waiting += 1);
+    }
+
+    pub(super) fn take_letter(&mut self, actor: &ActorId, place: MessageId) -> Option<Letter> {
+        let letter = self.letters.remove(&(actor.clone(), place))?;
+        self.notes.take(self.notes.id_at(place));
+        if let Some(once) = letter.message.once.clone() {
+            self.once.remove(&(actor.clone(), once));
+        }
+        self.count(&actor.kind, |counts| counts.waiting -= 1);
+        Some(letter)
+    }
+
+    /// Adds or replaces a mailbox. An empty one is removed.
+    pub(super) fn set_mailbox(&mut self, actor: &ActorId, mailbox: Mailbox) {
+        let new = (mailbox.len > 0).then_some(mailbox.phase);
+        let old = if new.is_some() { self.mailboxes.insert(actor, mailbox) } else { self.mailboxes.remove(actor) };
+        if new.is_some() && mailbox.failures >= MAX_TRIES {
+            self.failing.insert(actor.clone());
+        } else {
+            self.failing.remove(actor);
+        }
+        let place = |stamp| (actor.kind.clone(), actor.shard(), stamp);
+        match old.map(|old| old.phase) {
+            old if old == new => return,
+            Some(Phase::Ready(stamp)) => drop(self.ready.remove(&place(stamp))),
+            Some(Phase::Paused(until)) => drop(self.deadlines.remove(&(until, Due::Mailbox(actor.clone())))),
+            None => {}
+        }
+        match new {
+            Some(Phase::Ready(stamp)) => drop(self.ready.insert(place(stamp), actor.key.clone())),
+            Some(Phase::Paused(until)) => drop(self.deadlines.insert((until, Due::Mailbox(actor.clone())))),
+            None => {}
+        }
+    }
+
+    pub(super) fn add_reply(&mut self, id: MessageId, reply: Reply) {
+        self.once.extend(reply.once.clone().map(|once| ((reply.actor.clone(), once), id)));
+        self.deadlines.extend((reply.until != ClusterTime::NEVER).then_some((reply.until, Due::Reply(id))));
+        self.replies.insert(&id, reply);
+    }
+
+    /// Changes the time at which a reply expires.
+    pub(super) fn keep_reply(&mut self, id: MessageId, until: ClusterTime) {
+        if let Some(reply) = self.replies.get(&id).cloned() {
+            self.deadlines.remove(&(reply.until, Due::Reply(id)));
+            self.add_reply(id, Reply { until, ..reply });
+        }
+    }
+
+    pub(super) fn take_reply(&mut self, id: MessageId) -> Option<Reply> {
+        let reply = self.replies.remove(&id)?;
+        if let Some(once) = reply.once.clone() {
+            self.once.remove(&(reply.actor.clone(), once));
+            self.methods.remove(&id);
+        }
+        self.deadlines.remove(&(reply.until, Due::Reply(id)));
+        Some(reply)
+    }
+
+    pub(super) fn add_timer(&mut self, actor: &ActorId, name: &Arc<str>, timer: Timer) {
+        if let Timer::Set(time, _) = timer {
+            self.deadlines.insert((time, Due::Timer(actor.clone(), name.clone())));
+        }
+        self.timers.insert(&(actor.clone(), name.clone()), timer);
+        self.count(&actor.kind, |counts| counts.timers += 1);
+    }
+
+    pub(super) fn take_timer(&mut self, actor: &ActorId, name: &Arc<str>) -> Option<Timer> {
+        let timer = self.timers.remove(&(actor.clone(), name.clone()))?;
+        if let Timer::Set(time, _) = timer {
+            self.deadlines.remove(&(time, Due::Timer(actor.clone(), name.clone())));
+        }
+        self.count(&actor.kind, |counts| counts.timers -= 1);
+        Some(timer)
+    }
+
+    pub(super) fn add_dead(&mut self, kind: &SetId, letter: DeadLetter) {
+        self.dead.insert(&(kind.clone(), letter.id), letter);
+        self.count(kind, |counts| counts.dead += 1);
+    }
+
+    pub(super) fn take_dead(&mut self, kind: &SetId, id: MessageId) -> Option<DeadLetter> {
+        self.dead.remove(&(kind.clone(), id)).inspect(|_| self.count(kind, |counts| counts.dead -= 1))
+    }
+
+    fn count(&mut self, kind: &SetId, change: impl FnOnce(&mut ActorCounts)) {
+        let counts = match self.counts.get_mut(kind) {
+            Some(counts) => counts,
+            None => self.counts.entry(kind.clone()).or_default(),
+        };
+        change(counts);
+        if *counts == ActorCounts::default() {
+            self.counts.remove(kind);
+        }
+    }
+
+    /// Returns the letters of an actor with their places, oldest first.
+    pub(super) fn letters_of<'a>(&'a self, actor: &'a ActorId) -> impl Iterator<Item = (MessageId, &'a Letter)> {
+        let rest = self.letters.range((actor.clone(), MessageId(0))..);
+        rest.map_while(move |((owner, id), letter)| (owner == actor).then_some((*id, letter)))
+    }
+
+    /// Returns the timers of an actor, by name.
+    pub(super) fn timers_of<'a>(&'a self, actor: &'a ActorId) -> impl Iterator<Item = (&'a Arc<str>, &'a Timer)> {
+        let rest = self.timers.range((actor.clone(), Arc::default())..);
+        rest.map_while(move |((owner, name), timer)| (owner == actor).then_some((name, timer)))
+    }
+
+    /// Returns the number of letters of an actor.
+    pub(super) fn waiting(&self, actor: &ActorId) -> u32 {
+        self.mailboxes.get(actor).map_or(0, |mailbox| mailbox.len)
+    }
+
+    /// Returns the size of all records, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        let of_hosts = self.holdovers.turns.bytes() + self.failed_starts.bytes();
+        let lasting = self.states.bytes() + self.timers.bytes() + self.dead.bytes() + self.waits.rows.bytes();
+        of_hosts + lasting + self.transient_bytes()
+    }
+
+    /// Returns the size of the mailboxes and replies, in bytes.
+    pub(super) fn transient_bytes(&self) -> u64 {
+        let replies = self.replies.bytes() + self.methods.bytes();
+        self.letters.bytes() + self.mailboxes.bytes() + replies + self.notes.rows.bytes()
+    }
+
+    /// Returns the hash of all records.
+    pub(crate) fn digest(&self) -> u64 {
+        self.lasting_digest().wrapping_add(self.holdovers.turns.digest())
+    }
+
+    /// Returns the hash of the records that a restore leaves as they are.
+    pub(crate) fn lasting_digest(&self) -> u64 {
+        let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
+        [states.digest(), letters.digest(), mailboxes.digest(), replies.digest(), timers.digest(), dead.digest()]
+            .into_iter()
+            .chain([
+                self.notes.rows.digest(),
+                self.waits.rows.digest(),
+                self.failed_starts.digest(),
+                self.methods.digest(),
+            ])
+            .fold(0, u64::wrapping_add)
+    }
+}
+
+impl Letter {
+    /// Returns a letter whose sender waits for no reply.
+    pub(super) fn one_way(body: Bytes) -> Self {
+        Self { message: NewMessage { body, is_call: false, once: None, keep: Duration::ZERO }, timer: None }
+    }
+}
+
+/// Returns the size that a record of this actor counts for, if its content has so many bytes.
+pub(super) fn weight(actor: &ActorId, content: usize) -> u64 {
+    RECORD_BYTES + (actor.size() + content) as u64
+}
+
+impl Row for ActorState {
+    type Key = ActorId;
+
+    const TAG: Tag = Tag::ActorState;
+
+    fn weight(&self, actor: &ActorId) -> u64 {
+        weight(actor, self.value.len())
+    }
+}
+
+impl Row for Letter {
+    type Key = (ActorId, MessageId);
+
+    const TAG: Tag = Tag::Letter;
+
+    fn weight(&self, (actor, _): &Self::Key) -> u64 {
+        weight(actor, self.message.size())
+    }
+}
+
+impl Row for Mailbox {
+    type Key = ActorId;
+
+    const TAG: Tag = Tag::Mailbox;
+
+    fn weight(&self, _: &ActorId) -> u64 {
+        RECORD_BYTES
+    }
+}
+
+impl Row for Reply {
+    type Key = MessageId;
+
+    const TAG: Tag = Tag::ActorReply;
+
+    fn weight(&self, _: &MessageId) -> u64 {
+        let result = if let Content::Done(result) = &self.content { result_size(result) } else { 0 };
+        weight(&self.actor, result + self.once.as_deref().map_or(0, str::len))
+    }
+}
+
+impl Row for Timer {
+    type Key = (ActorId, Arc<str>);
+
+    const TAG: Tag = Tag::Timer;
+
+    fn weight(&self, (actor, name): &Self::Key) -> u64 {
+        weight(actor, name.len() + if let Self::Set(_, body) = self { body.len() } else { 0 })
+    }
+}
+
+impl Row for DeadLetter {
+    type Key = (SetId, MessageId);
+
+    const TAG: Tag = Tag::DeadLetter;
+
+    fn weight(&self, (kind, _): &Self::Key) -> u64 {
+        RECORD_BYTES + (kind.name.len() + self.key.len() + self.body.len() + self.failure.size()) as u64
+    }
+}

@@ -1,0 +1,116 @@
+//! The reports of hosts: which of them count, and what they change.
+//!
+//! # Invariants
+//!
+//! * A report counts only under a live grant or holdover of its session (H3 in `docs/internals/rules.md`), and only for
+//!   the present stamp of the mailbox (H4). So a late or repeated one changes nothing.
+
+use bytes::Bytes;
+
+use super::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_TAKEOVERS};
+use super::holdovers::Holdover;
+use super::records::{Actors, Content, Mailbox, Phase, Reply};
+use super::turns::{Code, check_room, done, value_of};
+use super::{ActorFailure, ActorId, HostReport, HostWork, TurnResult};
+use crate::bounds::check_size;
+use crate::mutants::{Bug, is_on};
+use crate::types::{Fence, MessageId, SessionId};
+use crate::{ClusterChange, SetId, SetPurpose, State, Step};
+
+impl State {
+    /// Applies one report of the host with this session. Returns true if it was accepted.
+    pub(super) fn judge_report(
+        &mut self,
+        (kind, session): (&SetId, SessionId),
+        report: &HostReport,
+        changes: &mut Vec<ClusterChange>,
+    ) -> bool {
+        let (actor, fence) = (&ActorId { kind: kind.clone(), key: report.key.clone() }, report.fence);
+        let Some(version) = self.admit_report(actor, session, report, changes) else { return false };
+        let is_current = |mailbox: &Mailbox| mailbox.phase == Phase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
+        let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
+        let room = self.room_for_hosts();
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        match (kind.purpose, &report.work, mailbox) {
+            (SetPurpose::Actors, HostWork::Release(running), _) => {
+                let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
+                self.release_shard(actor, host, running, changes)
+            }
+            (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => self.actors.begin(actor, mailbox, fence, step),
+            (SetPurpose::Actors, work, Some(_)) => work
+                .turns()
+                .is_some_and(|(turns, retry)| self.record_turns(actor, Code { version, retry }, turns, changes)),
+            (SetPurpose::Singleton, HostWork::Take(last), Some(_)) => {
+                let taken = self.actors.letters_of(actor).take(MAX_BATCH_MESSAGES).filter(|(id, _)| id <= last).count();
+                self.actors.complete(actor, std::iter::repeat_n(Content::Owed(fence), taken), step);
+                true
+            }
+            (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
+                self.actors.reply(*id, fence, result, room, step)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the version of the host if it may report on this actor. The turns of a holdover end it.
+    fn admit_report(
+        &mut self,
+        actor: &ActorId,
+        session: SessionId,
+        report: &HostReport,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Option<u32> {
+        let Some(&held) = self.actors.holdovers.turns.get(actor) else {
+            let (host, grant) = self.rights.shards.holder(&actor.kind, actor.shard())?;
+            let is_holder = (host.session, grant.fence) == (session, report.fence);
+            return (is_holder || is_on(Bug::CommitsWithoutFence)).then_some(host.version);
+        };
+        if (held.session, held.fence, held.stamp) != (session, report.fence, report.stamp)
+            || report.work.turns().is_none()
+        {
+            return None;
+        }
+        self.actors.holdovers.take(actor);
+        // An operator may have removed the actor during the turn, and new messages may wait.
+        if self.actors.mailboxes.get(actor)?.phase != Phase::Ready(held.stamp) {
+            self.actors.offer_again(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
+            return None;
+        }
+        Some(held.version)
+    }
+}
+
+impl Actors {
+    /// Counts a host that takes over the first letter. Returns false if too many have done so, and fails the letter (H7).
+    fn begin(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
+        match mailbox.takeovers {
+            (_, last) if last == fence => {}
+            (MAX_TAKEOVERS.., _) => {
+                self.give_up_first(actor, ActorFailure::KillsHosts, step);
+                return false;
+            }
+            (0, _) => self.set_mailbox(actor, Mailbox { takeovers: (1, fence), ..mailbox }),
+            (count, _) => {
+                let singly_through = self.last_of_first(actor, MAX_BATCH_MESSAGES);
+                self.set_mailbox(actor, Mailbox { takeovers: (count + 1, fence), singly_through, ..mailbox });
+            }
+        }
+        true
+    }
+
+    /// Stores the reply of a singleton. Returns false unless the instance with this fence owes it.
+    fn reply(&mut self, id: MessageId, fence: Fence, result: &TurnResult, room: u64, step: &mut Step<'_>) -> bool {
+        if self.replies.get(&id).is_none_or(|reply| reply.content != Content::Owed(fence)) {
+            return false;
+        }
+        let len = value_of(result).map_or(0, Bytes::len);
+        let content = match check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room)) {
+            Ok(()) => done(result),
+            Err(why) => done(&Err(ActorFailure::Refused(why.to_string()))),
+        };
+        let owed = self.take_reply(id).expect("found above");
+        self.add_reply(id, Reply { content, ..owed });
+        step.changes.push(ClusterChange::Replied(id));
+        true
+    }
+}

@@ -1,0 +1,140 @@
+//! Stuck actors: mailboxes that wait for newer code or fail again and again, and singletons that do not start.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::ActorId;
+use super::bounds::{RECORD_BYTES, shortened};
+use super::records::{Actors, Due};
+use crate::bounds::MAX_PAGE;
+use crate::digest::Tag;
+use crate::table::Row;
+use crate::types::{ClusterTime, Revision, SessionId};
+use crate::{Refused, SetId, SetPurpose, State};
+
+/// One actor of a kind, or a singleton, that makes no progress although it has hosts.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StuckActor {
+    /// The actor.
+    pub actor: ActorId,
+    /// The reason.
+    pub cause: StuckCause,
+}
+
+/// The reason why an actor makes no progress.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum StuckCause {
+    /// Its state has a version that no host can read.
+    NewerState {
+        /// The version of the state.
+        stored: u32,
+        /// The highest version of a host.
+        hosted: u32,
+    },
+    /// Its first message has failed so many times, and is still tried again. The text names an exceeded limit.
+    Failing(u32, Option<String>),
+    /// Its shard has moved long ago, and its turn at the former host with this session has not ended.
+    HeldOver(SessionId),
+    /// The singleton has not started, for this reason.
+    NotStarted(String),
+}
+
+/// The last report that a singleton has not started. It expires, because the application may have dropped the singleton.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FailedStart {
+    why: String,
+    until: ClusterTime,
+}
+
+impl State {
+    /// Records why a singleton has not started, or that it has.
+    pub(super) fn note_start(&mut self, singleton: &SetId, failure: Option<&str>) -> Result<(), Refused> {
+        if singleton.purpose != SetPurpose::Singleton || !self.rights.shards.sets().contains_key(singleton) {
+            return Err(Refused::NotFound);
+        }
+        let why = failure.map(shortened);
+        self.actors
+            .set_failed_start(singleton, why.map(|why| FailedStart { why, until: self.time + FAILED_START_KEEP }));
+        Ok(())
+    }
+
+    /// Returns an item for each singleton and kind with this prefix that needs a look: a stuck actor, if it has one.
+    pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
+        let starts = self.actors.failed_starts.range(SetId::new(SetPurpose::Singleton, prefix)..);
+        let singletons = starts.take_while(move |(set, _)| set.name.starts_with(prefix)).map(|(set, start)| {
+            Some(StuckActor {
+                actor: ActorId::singleton(set.name.clone()),
+                cause: StuckCause::NotStarted(start.why.clone()),
+            })
+        });
+        let kinds = self.actors.counts.range(SetId::new(SetPurpose::Actors, prefix)..);
+        let busy = kinds.take_while(move |(kind, _)| kind.name.starts_with(prefix)).filter(|(_, it)| it.waiting > 0);
+        singletons.chain(busy.map(|(kind, _)| {
+            self.waiting_for_code(kind).or_else(|| self.long_holdover(kind)).or_else(|| self.actors.failing_in(kind))
+        }))
+    }
+
+    fn long_holdover(&self, kind: &SetId) -> Option<StuckActor> {
+        let later = self.actors.holdovers.turns.range(ActorId::durable(kind.name.clone(), "")..);
+        let mut own = later.take_while(|(actor, _)| actor.kind == *kind).take(MAX_PAGE);
+        let (actor, held) = own.find(|(_, held)| held.since + HOLDOVER_MAX <= self.time)?;
+        Some(StuckActor { actor: actor.clone(), cause: StuckCause::HeldOver(held.session) })
+    }
+
+    /// Looks only at the oldest ready mailboxes of each shard, because all others get new stamps sooner or later.
+    fn waiting_for_code(&self, kind: &SetId) -> Option<StuckActor> {
+        let set = self.rights.shards.sets().get(kind)?;
+        let hosted = set.members.iter().map(|member| member.version).max()?;
+        let oldest = |shard| {
+            let start = |shard| (kind.clone(), shard, Revision(0));
+            self.actors.ready.range(start(shard)..start(shard + 1)).take(OLDEST_VISITED)
+        };
+        (0..set.count).flat_map(oldest).find_map(|(_, key)| {
+            let actor = ActorId { kind: kind.clone(), key: key.clone() };
+            let stored = self.actors.states.get(&actor)?.version;
+            let is_left = stored > hosted && !self.actors.letters_of(&actor).next()?.1.message.is_call;
+            (is_left && !self.actors.holdovers.turns.contains_key(&actor))
+                .then_some(StuckActor { actor, cause: StuckCause::NewerState { stored, hosted } })
+        })
+    }
+}
+
+impl Actors {
+    pub(super) fn set_failed_start(&mut self, singleton: &SetId, start: Option<FailedStart>) {
+        if let Some(old) = self.failed_starts.remove(singleton) {
+            self.deadlines.remove(&(old.until, Due::FailedStart(singleton.clone())));
+        }
+        if let Some(new) = start {
+            self.deadlines.insert((new.until, Due::FailedStart(singleton.clone())));
+            self.failed_starts.insert(singleton, new);
+        }
+    }
+
+    fn failing_in(&self, kind: &SetId) -> Option<StuckActor> {
+        let actor = self.failing.get_next(&ActorId::durable(kind.name.clone(), "")).filter(|it| it.kind == *kind)?;
+        let first = self.notes.id_at(self.letters_of(actor).next()?.0);
+        let refusal = self.notes.rows.get(&first).and_then(|note| note.refusal.clone());
+        Some(StuckActor { actor: actor.clone(), cause: StuckCause::Failing(self.mailboxes[actor].failures, refusal) })
+    }
+}
+
+impl Row for FailedStart {
+    type Key = SetId;
+
+    const TAG: Tag = Tag::FailedStart;
+
+    fn weight(&self, singleton: &SetId) -> u64 {
+        RECORD_BYTES + (singleton.name.len() + self.why.len()) as u64
+    }
+}
+
+/// The time for which a failed start is shown. Hosts report it again at least twice as often.
+pub const FAILED_START_KEEP: Duration = Duration::from_secs(60);
+
+/// The time after which a holdover is shown. The time limit of a turn cannot end one that blocks its thread.
+const HOLDOVER_MAX: Duration = Duration::from_secs(60);
+
+/// The number of mailboxes of a shard that are checked. A few of them may be in long turns.
+const OLDEST_VISITED: usize = 4;

@@ -1,0 +1,240 @@
+//! The turns of a durable actor: their checks, and the changes that they make.
+//!
+//! # Invariants
+//!
+//! * Turns are checked as a whole before anything changes (H6 in `docs/internals/rules.md`).
+//! * Turns that count always end the stamp, also if they are refused. So their host gets the next batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::answers::{Awaited, Source, Wait};
+use super::bounds::{MAX_ACTOR_VALUE, MAX_MAILBOX_FOR_ACTORS, MAX_TASK_WAITS, MAX_TIMERS, check_count};
+use super::mailbox::stamp;
+use super::records::{Actors, Content, Letter, Mailbox, Timer, weight};
+use super::{ActorFailure, ActorId, ActorRetry, ActorState, MessageOrigin, StateChange, TurnEffect, TurnResult, Turns};
+use crate::bounds::{check_size, full};
+use crate::mutants::{Bug, is_on};
+use crate::sorting::CollectTree as _;
+use crate::types::MessageId;
+use crate::{ClusterChange, Refused, SetPurpose, State, Step, Submission, Submitted, TaskSpec};
+
+/// The version and the policy of a host's code.
+#[derive(Clone, Copy)]
+pub(super) struct Code {
+    pub(super) version: u32,
+    pub(super) retry: ActorRetry,
+}
+
+impl State {
+    /// Records turns, or their refusal. Returns true if they were recorded.
+    pub(super) fn record_turns(
+        &mut self,
+        actor: &ActorId,
+        code: Code,
+        turns: &Turns,
+        changes: &mut Vec<ClusterChange>,
+    ) -> bool {
+        let checked = self.actors.check_turns(actor, code, turns, self.room_for_hosts());
+        let checked = checked.and_then(|()| self.check_waits(&turns.effects));
+        // The submission comes last, because nothing may be refused after it.
+        let accepted = checked.and_then(|()| self.submit_tasks_of(turns, changes));
+        let submitted = tasks_of(turns).zip(accepted.iter().flatten());
+        let sources: Vec<_> = submitted.map(|(spec, task)| self.source_of(spec, *task)).collect();
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        match accepted {
+            Ok(tasks) => {
+                self.actors.apply_turns(actor, code, turns, &sources, step);
+                // A once key may have led to a task that has ended.
+                tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
+                true
+            }
+            Err(why) => {
+                if is_on(Bug::KeepsHalfATurn) {
+                    self.actors.change_state(actor, code.version, &turns.state, step);
+                }
+                self.actors.refuse_turns(actor, turns.results.len(), &self.quota.named_in(why), code.retry, step);
+                false
+            }
+        }
+    }
+
+    /// Refuses a wait that could get no answer, or for a task that has too many.
+    fn check_waits(&self, effects: &[TurnEffect]) -> Result<(), Refused> {
+        let mut waits = (0..effects.len()).filter(|index| effects[*index].is_wait());
+        waits.try_for_each(|index| match effects[..index].last() {
+            Some(TurnEffect::Send(to, _)) if to.kind.purpose == SetPurpose::Actors => Ok(()),
+            Some(TurnEffect::Submit(spec)) => {
+                let earlier =
+                    self.tasks.earlier(spec).map_or(0, |task| self.actors.waits.ids(Awaited::Task(task)).count());
+                check_count(earlier + 1, MAX_TASK_WAITS, "waits for one task")
+            }
+            _ => Err(Refused::Invalid("only a task or a message to a durable actor has an answer".into())),
+        })
+    }
+
+    fn submit_tasks_of(&mut self, turns: &Turns, changes: &mut Vec<ClusterChange>) -> Result<Vec<Submitted>, Refused> {
+        let tasks: Vec<TaskSpec> = tasks_of(turns).cloned().collect();
+        if tasks.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (submission, room) = (Submission { tasks: &tasks, ..Submission::NONE }, self.room_for_hosts());
+        self.pauses.check_submission(&tasks, &self.tasks)?;
+        if !self.tasks.has_room(submission, self.quota) {
+            return Err(full());
+        }
+        let share = self.share_of_tasks();
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.submit(submission, room, share, step)
+    }
+}
+
+impl Actors {
+    fn check_turns(
+        &self,
+        actor: &ActorId,
+        Code { version, retry }: Code,
+        turns: &Turns,
+        room: u64,
+    ) -> Result<(), Refused> {
+        let Turns { results, state, effects } = turns;
+        let stored = self.states.get(actor);
+        let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
+            result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
+        };
+        let end = results.iter().zip(self.letters_of(actor)).position(ends_run);
+        if !(1..=end.map_or(self.waiting(actor) as usize, |end| end + 1)).contains(&results.len()) {
+            return Err(Refused::Invalid("the turns do not fit the mailbox".into()));
+        }
+        if let Some(newer) = stored.filter(|stored| stored.version > version && *state != StateChange::Keep) {
+            return Err(Refused::Invalid(format!("the state has version {}, and the host {version}", newer.version)));
+        }
+        let state = if let StateChange::Set(state) = state { Some(state) } else { None };
+        results
+            .iter()
+            .filter_map(value_of)
+            .chain(state)
+            .try_for_each(|value| check_size(value.len(), MAX_ACTOR_VALUE))?;
+        effects.iter().try_for_each(TurnEffect::check)?;
+        self.check_receivers(effects)?;
+        self.check_timers(actor, effects)?;
+
+        let old = stored.map_or(0, |stored| weight(actor, stored.value.len()));
+        let state = state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
+        let replies = results.iter().filter_map(value_of).map(|reply| reply.len() as u64);
+        check_room(state + replies.chain(effects.iter().map(|effect| weight(actor, effect.size()))).sum::<u64>(), room)
+    }
+
+    /// Refuses effects that send more messages to an actor than its mailbox takes.
+    fn check_receivers(&self, effects: &[TurnEffect]) -> Result<(), Refused> {
+        let mut waiting = BTreeMap::new();
+        for effect in effects {
+            let TurnEffect::Send(to, _) = effect else { continue };
+            let len = waiting.entry(to).or_insert_with(|| self.waiting(to));
+            *len += 1;
+            check_count(*len as usize, MAX_MAILBOX_FOR_ACTORS as usize, "messages in the mailbox of a receiver")?;
+        }
+        Ok(())
+    }
+
+    /// Refuses effects after which the actor has too many timers.
+    fn check_timers(&self, actor: &ActorId, effects: &[TurnEffect]) -> Result<(), Refused> {
+        if !effects.iter().any(|effect| matches!(effect, TurnEffect::SetTimer { .. })) {
+            return Ok(());
+        }
+        let firing = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
+        let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect_tree();
+        names.retain(|name| Some(*name) != firing);
+        for effect in effects {
+            match effect {
+                TurnEffect::SetTimer { name, .. } => drop(names.insert(name)),
+                TurnEffect::CancelTimer(name) => drop(names.remove(name)),
+                TurnEffect::CancelTimers => names.clear(),
+                TurnEffect::Send(..) | TurnEffect::Submit(_) | TurnEffect::Await(_) => {}
+            }
+        }
+        check_count(names.len(), MAX_TIMERS, "timers of one actor")
+    }
+
+    fn apply_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, tasks: &[Source], step: &mut Step<'_>) {
+        match &turns.results[..] {
+            [Err(failure)] => return self.fail_first(actor, failure.clone(), code.retry, step),
+            [earlier @ .., Err(failure)] => {
+                self.complete(actor, earlier.iter().map(done), step);
+                self.fail_first(actor, failure.clone(), code.retry, step);
+            }
+            all => self.complete(actor, all.iter().map(done), step),
+        }
+        self.change_state(actor, code.version, &turns.state, step);
+        self.apply_effects(actor, &turns.effects, tasks, step);
+    }
+
+    /// Applies effects, whose tasks are submitted already.
+    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[Source], step: &mut Step<'_>) {
+        let (mut tasks, mut source) = (tasks.iter(), None);
+        for effect in effects {
+            match effect {
+                TurnEffect::Send(to, body) => {
+                    let id = self.append_from(MessageOrigin::Actor, to, Letter::one_way(body.clone()), step);
+                    source = Some(Ok(Awaited::Message(id)));
+                }
+                TurnEffect::SetTimer { name, after, body } => {
+                    self.cancel_timer(actor, name);
+                    self.add_timer(actor, name, Timer::Set(step.time + *after, body.clone()));
+                }
+                TurnEffect::CancelTimer(name) => self.cancel_timer(actor, name),
+                TurnEffect::CancelTimers => self.cancel_timers(actor),
+                TurnEffect::Submit(_) => source = tasks.next().cloned(),
+                TurnEffect::Await(body) => {
+                    let wait = Wait { actor: actor.clone(), body: body.clone() };
+                    self.begin_wait(source.take().expect("the waits were checked"), wait, step);
+                }
+            }
+        }
+    }
+
+    fn change_state(&mut self, actor: &ActorId, version: u32, change: &StateChange, step: &mut Step<'_>) {
+        match change {
+            StateChange::Keep => {}
+            StateChange::Set(value) => {
+                self.set_state(actor, ActorState { value: value.clone(), version, modified: step.grant() });
+            }
+            StateChange::Delete => self.take_state(actor),
+        }
+    }
+
+    /// Fails a single turn. Several turns run again one by one, so that only the one at fault fails.
+    fn refuse_turns(&mut self, actor: &ActorId, count: usize, why: &Refused, retry: ActorRetry, step: &mut Step<'_>) {
+        if count <= 1 {
+            return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);
+        }
+        let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
+        self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
+    }
+
+    /// Returns the id of the last of the first `count` letters.
+    pub(super) fn last_of_first(&self, actor: &ActorId, count: usize) -> MessageId {
+        self.letters_of(actor).take(count).last().map(|(id, _)| id).unwrap_or_default()
+    }
+}
+
+fn tasks_of(turns: &Turns) -> impl Iterator<Item = &TaskSpec> {
+    turns.effects.iter().filter_map(|effect| if let TurnEffect::Submit(task) = effect { Some(&**task) } else { None })
+}
+
+pub(super) fn done(result: &TurnResult) -> Content {
+    Content::Done(result.clone().map_err(ActorFailure::shortened))
+}
+
+/// Returns the reply, or the reason of a rejection.
+pub(super) fn value_of(result: &TurnResult) -> Option<&Bytes> {
+    match result {
+        Ok(value) | Err(ActorFailure::Rejected { reason: value, .. }) => Some(value),
+        Err(_) => None,
+    }
+}
+
+pub(super) fn check_room(bytes: u64, room: u64) -> Result<(), Refused> {
+    if bytes > room { Err(full()) } else { Ok(()) }
+}

@@ -1,0 +1,177 @@
+//! The answers to queries about actors: batches for hosts, replies for callers, and lists for people.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bounds::MAX_BATCH_MESSAGES;
+use super::query::*;
+use super::records::{Actors, Content, Letter, Timer};
+use super::{ActorId, NewMessage};
+use crate::bounds::{MAX_PAGE_BYTES, page_len};
+use crate::mutants::{Bug, is_on};
+use crate::sorting::CollectTree as _;
+use crate::table::Row as _;
+use crate::types::{Fence, MessageId, Revision, SessionId};
+use crate::{SetId, SetRange, State};
+
+impl State {
+    /// Answers a query at once.
+    pub(crate) fn query_actors(&self, query: &ActorQuery) -> ActorAnswer {
+        match query {
+            ActorQuery::Reply(actor, id) => ActorAnswer::Reply(self.reply_state(actor, *id)),
+            ActorQuery::Mail(fetch) => self.mail(fetch).map_or(ActorAnswer::Mail(None), ActorAnswer::of_mail),
+            ActorQuery::Actor(actor) => ActorAnswer::Actor(Box::new(self.actor_view(actor))),
+            ActorQuery::Actors { after, limit } => ActorAnswer::Actors(self.actors.lines(after, *limit)),
+            ActorQuery::Kinds(range) => ActorAnswer::Kinds(self.actor_kinds(range)),
+            ActorQuery::DeadLetters { kind, after, limit } => {
+                ActorAnswer::DeadLetters(self.actors.dead_letters(kind, *after, *limit))
+            }
+        }
+    }
+
+    /// Returns the session that holds a shard.
+    #[must_use]
+    pub fn holder_of(&self, set: &SetId, shard: u32) -> Option<SessionId> {
+        self.rights.shards.holder(set, shard).map(|(member, _)| member.session)
+    }
+
+    /// Returns the kinds that have hosts or stored data.
+    #[doc(hidden)]
+    pub fn actor_kinds(&self, range: &SetRange) -> Vec<ActorKindView> {
+        let (sets, counts) = (self.rights.shards.sets(), &self.actors.counts);
+        let hosted = range.of(sets).map(|(kind, _)| kind);
+        // The node of a singleton that does not start is no member between its tries.
+        let failing = range.of(&self.actors.failed_starts).map(|(kind, _)| kind);
+        let kinds: BTreeSet<_> = hosted.chain(failing).chain(range.of(counts).map(|(kind, _)| kind)).collect_tree();
+        let view = |kind: &SetId| ActorKindView {
+            name: kind.name.clone(),
+            hosts: sets.get(kind).map_or(0, |set| set.members.len() as u32),
+            counts: counts.get(kind).copied().unwrap_or_default(),
+        };
+        kinds.into_iter().take(page_len(range.limit)).map(view).collect()
+    }
+
+    fn reply_state(&self, actor: &ActorId, id: MessageId) -> ReplyState {
+        match self.actors.replies.get(&id).filter(|reply| reply.actor == *actor).map(|reply| &reply.content) {
+            Some(Content::Done(result)) => ReplyState::Done(result.clone()),
+            Some(Content::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
+            None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
+                ReplyState::Pending
+            }
+            Some(Content::Owed(_)) | None => ReplyState::Unknown,
+        }
+    }
+
+    /// Returns the oldest batches that a host has not seen, in the shards that it keeps.
+    fn mail(&self, Fetch { kind, session, after, limit, .. }: &Fetch) -> Option<Mail> {
+        let holding = self.rights.shards.member(kind, *session)?.holding.clone();
+        let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
+        let is_free = |key| !self.actors.holdovers.turns.contains_key(&actor(key)) || is_on(Bug::IgnoresHoldovers);
+        let mut ready = Vec::new();
+        for grant in holding.grants.iter().filter(|grant| !grant.is_revoked) {
+            let place = |stamp| (kind.clone(), grant.shard, stamp);
+            let seen = after.get(&grant.fence).copied().unwrap_or_default();
+            let new = self.actors.ready.range((Excluded(place(seen)), Included(place(Revision(u64::MAX)))));
+            let new = new.filter(|&(_, key)| is_free(key));
+            ready.extend(new.take(page_len(*limit)).map(|((.., stamp), key)| (*stamp, grant.fence, key)));
+        }
+        ready.sort();
+        let batches = ready
+            .into_iter()
+            .take(page_len(*limit))
+            .map(|(stamp, fence, key)| self.actors.batch(&actor(key), fence, stamp));
+        Some(Mail { batches: within(MAIL_BYTES, batches, MessageBatch::size), holding })
+    }
+
+    fn actor_view(&self, actor: &ActorId) -> ActorView {
+        let left = |timer: &Timer| if let Timer::Set(at, _) = timer { at.since(self.time) } else { Duration::ZERO };
+        let host = self.rights.shards.holder(&actor.kind, actor.shard());
+        ActorView {
+            state: self.actors.states.get(actor).cloned(),
+            waiting: self.actors.waiting(actor),
+            timers: self.actors.timers_of(actor).map(|(name, timer)| (name.clone(), left(timer))).collect(),
+            shard: actor.shard(),
+            host: host.map(|(member, grant)| (member.value.clone(), grant.fence)),
+        }
+    }
+}
+
+impl Actors {
+    /// Returns the first letters of a mailbox. The letter of a timer begins a batch, because an earlier turn may cancel it.
+    fn batch(&self, actor: &ActorId, fence: Fence, stamp: Revision) -> MessageBatch {
+        let mailbox = self.mailboxes[actor];
+        let is_suspect = mailbox.takeovers.0 > 0;
+        let mut letters = self.letters_of(actor).take(MAX_BATCH_MESSAGES);
+        let first = letters.next();
+        let is_alone = is_suspect || first.is_some_and(|(id, _)| id <= mailbox.singly_through);
+        let letters = first.into_iter().chain(letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none()));
+        let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
+            let id = self.notes.id_at(place);
+            ActorMessage { id, body: body.clone(), is_call: *is_call, origin: self.notes.origin_of(id) }
+        });
+        let (key, state) = (actor.key.clone(), self.states.get(actor).cloned());
+        MessageBatch {
+            key,
+            fence,
+            stamp,
+            is_suspect,
+            state,
+            messages: within(MAIL_BYTES, messages, ActorMessage::size),
+        }
+    }
+
+    fn lines(&self, after: &ActorId, limit: u32) -> Vec<ActorLine> {
+        let actors = std::iter::successors(self.next_after(after), |actor| self.next_after(actor));
+        let line = |actor: &ActorId| {
+            let state = self.states.get(actor).map(|state| (state.value.len() as u32, state.modified));
+            let (state_bytes, modified) = state.unwrap_or_default();
+            ActorLine { key: actor.key.clone(), state_bytes, modified, waiting: self.waiting(actor) }
+        };
+        actors.take(page_len(limit)).map(line).collect()
+    }
+
+    /// Returns the next actor of the same kind that has a state, letters or timers.
+    fn next_after(&self, actor: &ActorId) -> Option<&ActorId> {
+        let least = ActorId { kind: actor.kind.clone(), key: format!("{}\0", actor.key).into() };
+        let with_state = self.states.get_next(&least).map(|(next, _)| next);
+        let with_letters = self.mailboxes.get_next(&least).map(|(next, _)| next);
+        let with_timers = self.timers.get_next(&(least, Arc::default())).map(|((next, _), _)| next);
+        [with_state, with_letters, with_timers].into_iter().flatten().min().filter(|next| next.kind == actor.kind)
+    }
+
+    fn dead_letters(&self, kind: &SetId, after: MessageId, limit: u32) -> Vec<DeadLetter> {
+        let rest = self.dead.range((Excluded((kind.clone(), after)), Unbounded));
+        let own = rest.take_while(|((of, _), _)| of == kind).take(page_len(limit));
+        let page = within(MAX_PAGE_BYTES, own, |(key, letter)| letter.weight(key) as usize);
+        page.into_iter().map(|(_, letter)| letter.clone()).collect()
+    }
+}
+
+impl MessageBatch {
+    fn size(&self) -> usize {
+        let state = self.state.as_ref().map_or(0, |state| state.value.len());
+        50 + self.key.len() + state + self.messages.iter().map(ActorMessage::size).sum::<usize>()
+    }
+}
+
+impl ActorMessage {
+    fn size(&self) -> usize {
+        15 + self.body.len() + self.origin.size()
+    }
+}
+
+/// Returns the first items that have at most `bytes` together, but at least one.
+fn within<T>(bytes: usize, items: impl Iterator<Item = T>, size: impl Fn(&T) -> usize) -> Vec<T> {
+    let mut taken = 0;
+    let fits = |item: &T| {
+        let is_first = taken == 0;
+        taken += size(item);
+        is_first || taken <= bytes
+    };
+    items.take_while(fits).collect()
+}
+
+/// The size of the batches in one answer, in bytes. It leaves room for entries of the log in the window of a link.
+const MAIL_BYTES: usize = 192 * 1024;

@@ -1,0 +1,376 @@
+//! Answers of the replicated state to operations and queries, and the reasons for a refusal.
+
+mod content;
+mod refusal;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub use self::content::UnexpectedAnswer;
+pub(super) use self::refusal::require;
+pub use self::refusal::{Refusal, RefusalCode};
+use super::WorkerOffer;
+use super::bounds::Quota;
+use crate::erasure::{Erased, Erasures};
+use crate::events::EventPage;
+use crate::task_history::HistoryPage;
+use crate::types::{Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId};
+use crate::version::Version;
+use crate::waits::TaskWait;
+use crate::{
+    ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
+    FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage,
+    PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster, RunSurvey,
+    Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StepPage, StepRecord,
+    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+};
+
+/// The answer to an operation or a query.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Answer {
+    /// A session was opened.
+    Registered(SessionId),
+    /// The operation was executed.
+    Ok,
+    /// The sessions were renewed, except those that do not exist.
+    Renewed {
+        /// The sessions that do not exist.
+        ended: Vec<SessionId>,
+    },
+    /// Some client sessions.
+    Sessions(Vec<SessionView>),
+    /// The submitted tasks, in the order of the submission. `fresh` is false if a once key led to an earlier task.
+    Submitted(Vec<Submitted>),
+    /// One task.
+    Task(Box<TaskView>),
+    /// Some tasks.
+    Tasks(Vec<TaskView>),
+    /// The revision of the write.
+    Written(Revision),
+    /// A sequence key was written.
+    Sequenced {
+        /// The complete key, with its sequence number.
+        key: String,
+        /// The revision of the write.
+        revision: Revision,
+    },
+    /// The results of a transaction.
+    Transacted(Transacted),
+    /// A key's value, if it has one.
+    Value {
+        /// The value.
+        found: Option<Value>,
+        /// The revision of the state that was read.
+        at: Revision,
+    },
+    /// Some keys.
+    Keys(KeyPage),
+    /// Changes of keys.
+    Changes(Changes),
+    /// The node sessions.
+    Nodes(Vec<WorkerView>),
+    /// Counts, revision and hash.
+    Summary(Summary),
+    /// A right was claimed.
+    Claimed(Claimed),
+    /// The state of a claim.
+    Claim(ClaimState),
+    /// The claims of the query that have ended.
+    Ended(Vec<ClaimId>),
+    /// A right.
+    Right(Box<RightView>),
+    /// A counter.
+    Counted(Counted),
+    /// The operation was refused and certainly not executed.
+    Refused(Refused),
+    /// The roster, and how far the configuration has followed it.
+    Roster(Box<RosterView>),
+    /// Some rights.
+    Rights(Vec<RightLine>),
+    /// A number of records.
+    Count(u64),
+    /// Waiting tasks were cancelled.
+    Purged {
+        /// Their number.
+        count: u64,
+        /// The last task that was visited, if there may be more. The next request continues after it.
+        next: Option<TaskId>,
+    },
+    /// The tasks that meet the conditions.
+    Found {
+        /// The tasks, in the requested order.
+        tasks: Vec<TaskView>,
+        /// The tenants of those that have one. Only earlier releases read them here.
+        tenants: BTreeMap<TaskId, String>,
+        /// The last task that was visited, if there may be more.
+        next: Option<TaskId>,
+    },
+    /// The quota, and how much of it is taken.
+    Room(Room),
+    /// A state was frozen.
+    Frozen(Box<FrozenState>),
+    /// A chunk of a frozen state, or `None` after the last one.
+    FrozenChunk(Option<Bytes>),
+    /// A worker was admitted.
+    Joined {
+        /// The time at which its certificate begins, in seconds since 1970. A repeated request gets the same answer.
+        since: u64,
+    },
+    /// The workers that have joined with a token.
+    Workers(Vec<JoinedWorker>),
+    /// Tokens of clients, in the order of their names.
+    Tokens(Vec<TokenView>),
+    /// The descriptions of the first tasks of the query, in its order: fewer than all if they are large, but at least
+    /// one. `None` means that the task has no record.
+    Descriptions(Vec<Option<Description>>),
+    /// The plan of a task. `None` if the task has none, or if it has ended.
+    Plan(Option<PlanView>),
+    /// Some schedules.
+    Schedules(Vec<ScheduleView>),
+    /// The work of the node that tells the date and proposes ticks.
+    Agenda(Agenda),
+    /// Some limits.
+    Limits(Vec<LimitView>),
+    /// The limits for which a task waits. `None` if it does not wait for any, or waits for something else first.
+    LimitWait(Option<LimitWait>),
+    /// Some kinds of task.
+    Kinds(Vec<KindView>),
+    /// The kinds of task and the workers for which no attempts start.
+    Pauses(PauseView),
+    /// Some events.
+    Events(Box<EventPage>),
+    /// Some claims that wait, each with its session.
+    Waiters(Vec<(ClaimId, SessionId)>),
+    /// A session was opened or resumed with a password.
+    Connected(Connection),
+    /// The results of transactions of the tree.
+    TreeChanged(TreeResults),
+    /// One path of the tree.
+    Path(Box<PathView>),
+    /// The dates of cluster times.
+    Calendar(Box<Calendar>),
+    /// The skipped dates of schedules, in the order of the query.
+    Skips(Vec<Skips>),
+    /// The stopping attempt of a task, if it has one.
+    Stopping(Option<StoppingAttempt>),
+    /// The outside workers of a task, by the numbers of their attempts.
+    Runners(Vec<(u32, Runner)>),
+    /// Some outside workers.
+    OutsideWorkers(OutsidePage),
+    /// The attempts of an outside worker. `None` if it has no session.
+    OutsideAttempts(Option<OutsideAttempts>),
+    /// The live attempts of some tasks that have reported their progress.
+    Progress(Vec<(Attempt, Progress)>),
+    /// An answer about shards.
+    Shards(ShardAnswer),
+    /// An answer about actors.
+    Actors(ActorAnswer),
+    /// The version of the cluster.
+    Version(Version),
+    /// Counters with their names.
+    Counters(Vec<(String, Counted)>),
+    /// The work that may be stuck.
+    Survey(Survey),
+    /// The bounds at which work is refused.
+    Capacities(Vec<Capacity>),
+    /// The work that has stopped although its processes live.
+    Stalls(Box<Stalls>),
+    /// The first tasks of the query, in its order: fewer than all if they are large, but at least one. `None` means that
+    /// the task has no record.
+    Details(Vec<Option<TaskDetails>>),
+    /// Some schedules, in the order of their names.
+    ScheduleDetails(Vec<ScheduleDetails>),
+    /// The last successes and failures of schedules.
+    ScheduleRuns(RunSurvey),
+    /// An answer about jobs.
+    Jobs(JobAnswer),
+    /// A page of the task history.
+    TaskHistory(Box<HistoryPage>),
+    /// The sessions of some workers in order, each with the resources of its live and stopping attempts. The list is
+    /// empty only at the end.
+    UsedResources(Vec<(SessionId, Resources)>),
+    /// The waiting tasks that ask for resources.
+    ResourceDemands(ResourceDemands),
+    /// One step of a task.
+    Step(Box<StepRecord>),
+    /// Some steps of a task.
+    Steps(StepPage),
+    /// Counts over the whole state, at one revision.
+    Totals {
+        /// The counts of all releases.
+        summary: Summary,
+        /// Attempts that were suspended. [`Summary::attempts`] includes them.
+        suspensions: u64,
+    },
+    /// The results for the next tasks of a [`Replay`](super::Replay).
+    Replayed(Vec<super::Replayed>),
+    /// The failed hooks of tasks, in the order of their kinds.
+    FailedHooks(Vec<super::FailedHooks>),
+    /// Those tasks of the query that are pending, in its order.
+    Waits(Vec<TaskWait>),
+    /// The needs of the tasks that are not due.
+    LaterDemands(super::LaterDemands),
+    /// The result of an erasure.
+    Erased(Box<Erased>),
+    /// A page of the erased tasks.
+    Erasures(Box<Erasures>),
+    /// The quotas of prefixes, in the order of the prefixes.
+    PrefixQuotas(Vec<super::PrefixQuota>),
+}
+
+/// The quota, and how much of it is taken. All sizes are in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Room {
+    /// The greatest total size of tasks, keys, rights and counters.
+    pub quota: Quota,
+    /// Their present size.
+    pub taken: u64,
+    /// The size of the tasks that have not ended, and of ended ones that are stored only for the minimum time.
+    pub backlog: u64,
+    /// The greatest size of these tasks. Above it, new ones are refused.
+    pub backlog_limit: u64,
+}
+
+/// The session of a node or of an outside worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename = "NodeView")]
+pub struct WorkerView {
+    /// The node.
+    pub node: NodeId,
+    /// The node's incarnation.
+    pub incarnation: Incarnation,
+    /// Its session.
+    pub session: SessionId,
+    /// The slots, task kinds and labels that the node offers.
+    pub offer: WorkerOffer,
+    /// Time to live without a renewal.
+    pub ttl: Duration,
+    /// The number of attempts that are granted to the node.
+    pub assigned: u32,
+}
+
+/// The roster, as users see it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RosterView {
+    /// The nodes that shall vote, and those that shall not.
+    pub roster: Roster,
+    /// The leader's view of all voters, learners and other nodes that could become voters. Empty if another node answers.
+    pub seats: Vec<PeerView>,
+    /// The reason why the next step towards the roster has not happened yet. `None` if there is no such step.
+    pub waits_for: Option<String>,
+}
+
+/// The leader's view of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename = "Seat")]
+pub struct PeerView {
+    /// The node.
+    pub node: NodeId,
+    /// True if the node is reachable: it answers the leader and keeps up, or has a link to it.
+    pub is_here: bool,
+    /// True if the node is a learner that holds all log entries except the newest ones. False for a voter.
+    pub is_caught_up: bool,
+}
+
+/// Counts over the whole state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Summary {
+    /// The newest revision.
+    pub revision: Revision,
+    /// The digest of the state, which is equal on all nodes that applied the same entries.
+    pub hash: u64,
+    /// Cluster time of the last entry applied.
+    pub time: ClusterTime,
+    /// Tasks that wait for a worker.
+    pub pending: u64,
+    /// Tasks that are granted to a worker.
+    pub assigned: u64,
+    /// Tasks that ended with a result and whose records still exist.
+    pub done: u64,
+    /// Tasks that ended without a result and whose records still exist.
+    pub failed: u64,
+    /// Results recorded since the cluster was created.
+    pub results_recorded: u64,
+    /// Late results refused since the cluster was created.
+    pub results_refused: u64,
+    /// Attempts granted since the cluster was created.
+    pub attempts: u64,
+    /// Keys.
+    pub keys: u64,
+    /// Rights that are in use.
+    pub rights: u64,
+    /// Client sessions.
+    pub sessions: u64,
+}
+
+/// The reason why an operation was refused. A refused operation was certainly not executed.
+///
+/// The texts never change. The state stores them as the failure of a task, so all releases must write the same ones.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+pub enum Refused {
+    /// The task, key or other object does not exist.
+    #[error("not found")]
+    NotFound,
+    /// The precondition of the operation does not hold.
+    #[error("conflict: the key is at revision {current}")]
+    Conflict {
+        /// The current revision of the key, or the fence of the task's grant. Zero if there is none.
+        current: Revision,
+    },
+    /// The session has ended or never existed. The cluster does not know whether an earlier try of the same request was executed.
+    #[error("the session has expired")]
+    SessionExpired,
+    /// The session that should own the object, or that should end, does not exist. The session of the request itself does.
+    #[error("there is no session {0}")]
+    NoSession(SessionId),
+    /// The client has reported that it already has the answer to this request.
+    #[error("request {0} is older than the first incomplete one")]
+    Stale(Seq),
+    /// Too many requests are in flight, or there is no room for the reply or for more tasks. The client can retry the request.
+    #[error("too many requests are in flight")]
+    Busy,
+    /// The request or a part of it is too large.
+    #[error("{len} bytes exceed the limit of {limit}")]
+    TooLarge {
+        /// The actual size or count. [`unit_of`](super::bounds::unit_of) tells which.
+        len: u64,
+        /// The greatest allowed size or count.
+        limit: u64,
+    },
+    /// The changes after the requested revision are no longer all stored. The client must read the current state and watch from there.
+    #[error("changes up to revision {oldest} are forgotten")]
+    Compacted {
+        /// The oldest revision after which a watch can begin.
+        oldest: Revision,
+    },
+    /// The request is invalid, for this reason.
+    #[error("{0}")]
+    Invalid(String),
+    /// The cluster has no room for this, for the given reason.
+    #[error("{0}")]
+    Quota(String),
+    /// The task has already ended.
+    #[error("the task has ended already")]
+    Ended,
+    /// The right is not free, or other claims already wait for it.
+    #[error("the right is not free: its newest fence is {fence}")]
+    Held {
+        /// The fence of the newest live grant; zero if the right has no holder.
+        fence: Fence,
+    },
+    /// The claim does not hold the right: it still waits, has ended, or belongs to another session.
+    #[error("the right is not held: its newest fence is {current}")]
+    NotHeld {
+        /// The fence of the newest live grant; zero if the right has no holder.
+        current: Fence,
+    },
+    /// The once is settled. Its outcome is known and final.
+    #[error("it is settled already")]
+    Settled,
+    /// A reason as a code with values. Every new reason has this form. Since [`Version::V8`].
+    #[error("refused with the code {}", .0.code)]
+    Coded(Box<Refusal>),
+}

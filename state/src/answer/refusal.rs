@@ -1,0 +1,179 @@
+//! Refusals as codes with values. The client puts them into words, so the words can change in any release.
+
+use serde::{Deserialize, Serialize};
+
+use super::Refused;
+use crate::numbered::numbered;
+
+numbered! {
+    /// The reason for a refusal, and the values that caused it.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct Refusal {
+        /// The reason.
+        pub code: RefusalCode,
+    } and {
+        /// The number of a field.
+        1, V8 => pub field: u16,
+        /// The number of a member of a job, or a count that the code describes.
+        4, V8 => pub number: u64,
+        /// The quota that the request needs, in bytes.
+        5, V8 => pub quota: u64,
+        /// The name of a method of an actor.
+        6, V9 => pub method: String,
+        /// A prefix that has a quota.
+        7, V9 => pub prefix: String,
+        /// The quota of that prefix, in bytes.
+        8, V9 => pub prefix_quota: u64,
+    }
+}
+
+/// The reason for a refusal. It is no enum, because a client must decode the codes of later releases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RefusalCode(u16);
+
+impl RefusalCode {
+    /// The request has a [`Refusal::field`] of a later release.
+    pub const UNKNOWN_FIELD: Self = Self(1);
+    /// The task of a schedule has dependencies, or a date as its start or deadline.
+    pub const PLANNED_SCHEDULE: Self = Self(2);
+    /// An undo task has a start, a deadline, dependencies or limits.
+    pub const PLANNED_UNDO: Self = Self(3);
+    /// A task that survives outages has limits or `one_per`, or runs at most once.
+    pub const EXCLUSIVE_SURVIVOR: Self = Self(4);
+    /// A task that survives outages adds an undo record, or is an undo task.
+    pub const UNDONE_SURVIVOR: Self = Self(5);
+    /// A task asks to survive an outage of more than a day.
+    pub const LONG_OUTAGE: Self = Self(6);
+    /// The task of a schedule survives outages, but must not overlap with the next one.
+    pub const SERIAL_SURVIVOR: Self = Self(7);
+    /// A hook has a once key, a start, a deadline, dependencies or a session.
+    pub const PLANNED_HOOK: Self = Self(8);
+    /// The job was removed, and another one has its name.
+    pub const JOB_REPLACED: Self = Self(20);
+    /// The job exists with another signature.
+    pub const JOB_SIGNATURE: Self = Self(21);
+    /// The member with this [`Refusal::number`] exists with another kind or input.
+    pub const JOB_MEMBER_DIFFERS: Self = Self(22);
+    /// The job has or expects another [`Refusal::number`] of members.
+    pub const JOB_TOTAL: Self = Self(23);
+    /// New members would leave a gap. The next one must have this [`Refusal::number`].
+    pub const JOB_GAP: Self = Self(24);
+    /// The job was cancelled or abandoned, and accepts no new members until it is retried.
+    pub const JOB_CANCELLED: Self = Self(25);
+    /// The job needs this [`Refusal::quota`].
+    pub const JOB_QUOTA: Self = Self(26);
+    /// The cluster is still cancelling or removing members. The client can send a new request after a pause.
+    pub const JOB_BUSY: Self = Self(27);
+    /// A limit of a job is zero, or the job shall be kept for more than 30 days.
+    pub const JOB_SETTING: Self = Self(28);
+    /// The name of a job is empty, or has a control character.
+    pub const JOB_NAME: Self = Self(29);
+    /// The member with this [`Refusal::number`] has a once key, dependencies, a session or a schedule, or is a replay.
+    /// With the number zero, the options of a task name a job.
+    pub const JOB_TASK: Self = Self(30);
+    /// A job would have more than 16 task kinds, or a retry does not name all of them.
+    pub const JOB_KINDS: Self = Self(31);
+    /// The member with this [`Refusal::number`] does not exist, or is lost and the retry excludes lost members.
+    pub const JOB_RETRY: Self = Self(32);
+    /// A step of the task with this [`Refusal::number`] owns the job, so no client can change it.
+    pub const JOB_OWNED: Self = Self(33);
+    /// A task has this [`Refusal::number`] of headers, which is too high.
+    pub const MANY_HEADERS: Self = Self(40);
+    /// The name of a header is empty or too long, with this [`Refusal::number`] of bytes.
+    pub const HEADER_NAME: Self = Self(41);
+    /// The headers of a task have this [`Refusal::number`] of bytes, which is too high.
+    pub const LARGE_HEADERS: Self = Self(42);
+    /// A time limit or a backoff exceeds 30 days.
+    pub const LONG_POLICY: Self = Self(150);
+    /// The defaults of all workers would exceed 32 MiB.
+    pub const MANY_DEFAULTS: Self = Self(151);
+    /// There are too many names of resources.
+    pub const MANY_RESOURCES: Self = Self(160);
+    /// The name of a resource is invalid.
+    pub const RESOURCE_NAME: Self = Self(161);
+    /// The amount of a resource is too large.
+    pub const RESOURCE_AMOUNT: Self = Self(162);
+    /// The name of a step is empty or too long, or has a control character.
+    pub const STEP_NAME: Self = Self(170);
+    /// The task has a step of another kind with this name.
+    pub const STEP_KIND: Self = Self(171);
+    /// The task has all the steps that it may have.
+    pub const MANY_STEPS: Self = Self(172);
+    /// The value of a step has this [`Refusal::number`] of bytes, which is too high.
+    pub const LARGE_STEP: Self = Self(173);
+    /// The values of all steps of the task would have this [`Refusal::number`] of bytes, which is too high.
+    pub const LARGE_STEPS: Self = Self(174);
+    /// The steps of the task have all the undo tasks that they may have.
+    pub const MANY_STEP_UNDOS: Self = Self(175);
+    /// The attempt has an undo record that belongs to no step, so it can have no further steps.
+    pub const STEP_AFTER_UNDO: Self = Self(176);
+    /// A wait would last for more than a year.
+    pub const LONG_WAIT: Self = Self(177);
+    /// A task that runs at most once would have to wait.
+    pub const WAITING_ONCE: Self = Self(178);
+    /// The signal was sent before, with another value.
+    pub const SIGNAL_DIFFERS: Self = Self(179);
+    /// The wait for the signal has timed out.
+    pub const SIGNAL_LATE: Self = Self(180);
+    /// A step would have this [`Refusal::number`] of children, which is too high.
+    pub const MANY_CHILDREN: Self = Self(181);
+    /// The children would be too many levels below the root of their tree.
+    pub const DEEP_TREE: Self = Self(182);
+    /// The task is the replay of a child of the task with this [`Refusal::number`].
+    pub const REPLAYED_CHILD: Self = Self(183);
+    /// The task is the replay of the task with this [`Refusal::number`], whose children or undo tasks have not ended.
+    pub const REPLAYED_EARLY: Self = Self(184);
+    /// The options of a task have a fact about steps that only the state sets.
+    pub const CLAIMED_STEPS: Self = Self(185);
+    /// A replay begins at a step to which the task with this [`Refusal::number`] has not come.
+    pub const REPLAYED_STEP: Self = Self(186);
+    /// A replay begins at a step, but the steps of the task with this [`Refusal::number`] are undone.
+    pub const REPLAYED_UNDONE: Self = Self(187);
+    /// The task with this [`Refusal::number`] has no record, or cannot be replayed.
+    pub const NOT_DEAD: Self = Self(188);
+    /// The once key of a message belongs to this other [`Refusal::method`].
+    pub const KEY_OF_OTHER_METHOD: Self = Self(200);
+    /// The task with this [`Refusal::number`] has a name outside the prefix of the client that replays it.
+    pub const REPLAYED_FOREIGN: Self = Self(210);
+    /// A hook has a hook.
+    pub const NESTED_HOOK: Self = Self(230);
+    /// The hook of a task cannot be decoded.
+    pub const UNREADABLE_HOOK: Self = Self(231);
+    /// A wait has no sources or too many, or one of them is invalid, repeated or the wait itself.
+    pub const STEP_SOURCES: Self = Self(240);
+    /// The queue of the task has all the signals or bytes that it may have.
+    pub const MANY_SIGNALS: Self = Self(241);
+    /// The task of a remedy does not pause.
+    pub const NOT_PAUSED: Self = Self(242);
+    /// The remedy does not fit its step, or would give a command another input.
+    pub const UNFIT_REMEDY: Self = Self(243);
+    /// A child or another member of a job would get another input.
+    pub const MEMBER_INPUT: Self = Self(244);
+    /// A schedule has changed since the client has read it.
+    pub const SCHEDULE_CHANGED: Self = Self(255);
+    /// The request adds this [`Refusal::number`] of bytes, so the [`Refusal::prefix`] needs this [`Refusal::quota`].
+    pub const PREFIX_QUOTA: Self = Self(260);
+    /// The prefix of a quota is empty, or the quota exceeds 1 TiB.
+    pub const PREFIX_SETTING: Self = Self(261);
+    /// Too many prefixes would have a quota.
+    pub const MANY_PREFIXES: Self = Self(262);
+    /// The prefix of a quota overlaps this other [`Refusal::prefix`].
+    pub const NESTED_PREFIX: Self = Self(263);
+}
+
+impl std::fmt::Display for RefusalCode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self::Coded(Box::new(refusal))
+    }
+}
+
+/// Refuses a request with this code and [`Refusal::number`], unless the condition is met.
+pub(crate) fn require(is_met: bool, code: RefusalCode, number: u64) -> Result<(), Refused> {
+    if is_met { Ok(()) } else { Err(Refusal { number, ..Refusal::new(code) }.into()) }
+}

@@ -1,0 +1,627 @@
+//! Applies the entries of the log: passes each command to the part of the state that it changes, and lets the other
+//! parts follow, for example when a session ends.
+
+use std::time::Duration;
+
+use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, storable};
+use super::clients::Admission;
+use super::keys::WriteContext;
+use super::nodes::Run;
+use super::tasks::Tasks;
+use super::tasks::features::effects::Metadata;
+use super::tasks::features::jobs::Allowance;
+use super::tasks::features::schedules::{Schedules, Submitter};
+use super::{
+    About, Answer, Begun, ClientEnd, ClusterChange, Command, GpuSet, Host, MasterCommand, OpenSession, Operation,
+    Outcome, Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation, SetPurpose,
+    ShardOperation, State, Step, Submission, Submitted, TaskDefinition, Ticket, TreeChange,
+};
+use crate::configuration::ConfState;
+use crate::mutants::{Bug, is_on};
+use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
+
+impl State {
+    /// Applies a configuration entry of the log and updates the roster from it.
+    pub fn configure(&mut self, time: ClusterTime, conf: &ConfState, changes: &mut Vec<ClusterChange>) {
+        self.time = self.time.max(time);
+        let before = self.roster.digest();
+        self.pass_seats(conf);
+        self.roster.configure(conf);
+        if self.roster.digest() != before {
+            self.revision = self.revision.next();
+        }
+        self.announce_if_changed(changes);
+    }
+
+    /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
+    pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
+        let (previous, known) = (self.time, changes.len());
+        self.time = self.time.max(time);
+        let before = (self.revision, self.content_without_roster());
+        let answer = match command {
+            Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
+            Command::Client { session, seq, first_incomplete, operation } => {
+                match self.clients.admit(*session, *seq, *first_incomplete) {
+                    Admission::Answer(answer) => Ok(answer),
+                    Admission::Execute if *operation == Operation::Close => self.close(*session, changes),
+                    // No reply is stored for this refusal, so the client can retry the same request later.
+                    Admission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
+                    Admission::Execute => {
+                        let executed = self.execute(operation, changes);
+                        let answer = executed.unwrap_or_else(|why| Answer::Refused(storable(self.quota.named_in(why))));
+                        self.clients.keep(*session, *seq, answer.clone());
+                        Ok(answer)
+                    }
+                }
+            }
+            Command::Renew { sessions } => Ok(Answer::Renewed { ended: self.renew(sessions, changes) }),
+            &Command::Heard { session, first_incomplete } => {
+                self.clients.forget_before(session, first_incomplete);
+                Ok(Answer::Ok)
+            }
+            Command::Expire { before } => self.expire(*before, changes),
+            Command::Master(command) => self.decide(command, changes),
+            Command::Raise { version } => self.raise(*version),
+            &Command::RegisterWorker { ttl, worker } => self.register_worker(ttl, worker),
+            Command::Date(date) => {
+                self.observe_date(*date, previous);
+                Ok(Answer::Ok)
+            }
+            Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
+        };
+        self.follow_runs(known, changes);
+        self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
+        // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
+        // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
+        let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
+        let steps = rest + 2 * changes[known..].iter().filter(|change| change.earns_admissions()).count();
+        self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
+        self.answer_actors(known, changes);
+        self.settle(before, changes);
+        answer.unwrap_or_else(Answer::Refused)
+    }
+
+    /// Applies the first entry of a new epoch. Renews every session for its full time to live, because sessions could
+    /// not be renewed while there was no leader (F10).
+    pub fn begin_epoch(&mut self, time: ClusterTime, changes: &mut Vec<ClusterChange>) {
+        self.time = self.time.max(time);
+        let before = (self.revision, self.content_without_roster());
+        let sessions = [self.clients.sessions().ids(), self.nodes.sessions().ids()].concat();
+        self.renew(&sessions, changes);
+        self.settle(before, changes);
+    }
+
+    pub(super) fn register(&mut self, opening: &OpenSession) -> Result<Answer, Refused> {
+        self.clients.check(opening)?;
+        let over = |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, run)| run > host.incarnation);
+        if opening.about.host.is_some_and(over) {
+            return Err(Refused::Invalid("the run that hosts the session is over".into()));
+        }
+        self.revision = self.revision.next();
+        Ok(Answer::Registered(self.clients.open(self.revision, opening, self.time)))
+    }
+
+    fn register_worker(&mut self, ttl: Duration, worker: NodeId) -> Result<Answer, Refused> {
+        let registered = self.register(&OpenSession { ttl, about: About::default() })?;
+        if let Answer::Registered(session) = registered {
+            self.clients.set_worker(session, worker);
+        }
+        Ok(registered)
+    }
+
+    fn close(&mut self, session: SessionId, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        self.end_client(session, ClientEnd::Closed, changes);
+        Ok(Answer::Ok)
+    }
+
+    fn end_named(
+        &mut self,
+        session: SessionId,
+        cause: ClientEnd,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.clients.require(session)?;
+        self.end_client(session, cause, changes);
+        Ok(Answer::Ok)
+    }
+
+    /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
+    fn end_released(&mut self, host: Host, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        for (run, session) in self.clients.hosted(host.node) {
+            let is_content = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
+            if is_content && run <= host.incarnation {
+                self.end_client(session, ClientEnd::Evidence, changes);
+            }
+        }
+        changes.push(ClusterChange::Released { host });
+        Ok(Answer::Ok)
+    }
+
+    /// Ends the client sessions that lived in older processes of a node. A new process is proof that the older ones are dead (F12).
+    fn end_hosted(&mut self, new: Host, changes: &mut Vec<ClusterChange>) {
+        for (run, session) in self.clients.hosted(new.node) {
+            if run < new.incarnation {
+                self.end_client(session, ClientEnd::Proven, changes);
+            }
+        }
+    }
+
+    /// Ends a client session. All keys and claims that it owns end with it, under one revision.
+    pub(super) fn end_client(&mut self, session: SessionId, cause: ClientEnd, changes: &mut Vec<ClusterChange>) {
+        if !self.clients.close(session) {
+            return;
+        }
+        changes.push(ClusterChange::ClientEnded { session, cause });
+        if self.passwords.remove(session) {
+            changes.push(ClusterChange::Tree(TreeChange::Disconnected(session)));
+        }
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.keys.end_session(session, step);
+        // This comes first, so that the next holder takes these batches for ones that have had a host.
+        self.actors.end_session(session, step);
+        self.rights.end_session(session, step);
+    }
+
+    fn execute(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        // Writes of keys are frequent, and need none of the sums below.
+        if matches!(operation, Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_)) {
+            return self.change_keys(operation, changes);
+        }
+        let taken = self.bytes();
+        let (room, now) = (self.quota.left(taken), self.now());
+        let share = self.share_of_tasks();
+        let ceilings = self.prefix_quotas.beside(&self.keys);
+        let allowance = Allowance { ceilings, ..Allowance::new(self.quota, taken, share, &self.pauses) };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        match operation {
+            Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
+                let submission = operation.submission().unwrap_or(Submission::NONE);
+                self.pauses.check_submission(submission.tasks, &self.tasks)?;
+                self.tasks.check_ceilings(submission, ceilings)?;
+                self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
+            }
+            // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
+            Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
+            Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
+                Err(Refused::Conflict { current: Revision(0) })
+            }
+            Operation::Schedule(operation) => {
+                Schedules::check_clock(operation, now.date)?;
+                let (tasks, pauses) = (&mut self.tasks, &self.pauses);
+                let submitter = &mut Submitter { tasks, pauses, room, share, ceilings, step };
+                self.schedules.execute(operation, submitter)
+            }
+            Operation::SetDate(date) => {
+                self.tasks.set_date(*date, self.time);
+                Ok(Answer::Ok)
+            }
+            Operation::Job(job, action) => {
+                let tokens = (self.version >= Version::V9).then_some(&self.tokens);
+                let allowance = Allowance { tokens, of_job: ceilings.of(&job.name, &self.tasks), ..allowance };
+                self.tasks.change_job(job, action, allowance, step)
+            }
+            Operation::Replay(replay) => self.tasks.replay(replay, allowance, step).map(Answer::Replayed),
+            Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),
+            Operation::Remedy { task, remedy } => self.remedy(*task, remedy, changes),
+            Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
+            Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
+            Operation::AddUndo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),
+            Operation::Undo { task, fence, by } => {
+                self.tasks.add_undo(*task, *fence, &TaskDefinition::verbatim((**by).clone()), room)
+            }
+            Operation::Put(_) | Operation::Delete(_) | Operation::Transact(_) => unreachable!("keys come first"),
+            Operation::Report { task, fence, report } => self.tasks.report((*task, *fence), report, room, step),
+            Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
+            Operation::Tree(operation) => self.change_tree(operation, changes),
+            Operation::OpenSession(opening) => self.register(opening),
+            Operation::EndSession { session, cause } => self.end_named(*session, *cause, changes),
+            Operation::Close => unreachable!("the caller closes"),
+            Operation::Right(operation) => {
+                if let RightOperation::Claim(claim) = operation {
+                    self.clients.require(claim.session)?;
+                }
+                let room = self.room_beside_tasks();
+                let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+                self.rights.execute(operation, room, step)
+            }
+            Operation::Shards(operation) => self.change_shards(operation, changes),
+            Operation::Actors(operation) => self.change_actors(operation, changes),
+            Operation::Counter(operation) => {
+                let (room, marks) = (self.room_beside_tasks(), self.share_of_marks());
+                let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+                self.counters.execute(operation, room, marks, step)
+            }
+            Operation::Roster(change) => {
+                self.change_roster(*change, changes)?;
+                Ok(Answer::Ok)
+            }
+            Operation::Purge(purge) => self.tasks.purge(purge, step),
+            Operation::SetQuota(quota) => {
+                self.quota = quota.checked()?;
+                Ok(Answer::Ok)
+            }
+            Operation::SetPrefixQuota { prefix, bytes } => self.set_prefix_quota(prefix, *bytes).map(|()| Answer::Ok),
+            Operation::CreateJoinToken(token) => {
+                self.joins.create(*token, now, self.version)?;
+                Ok(Answer::Ok)
+            }
+            Operation::Join(join) => {
+                let has_session = |node: NodeId| self.nodes.of_node(node).is_some();
+                self.joins.admit(join, now, self.version, has_session).map(|since| Answer::Joined { since })
+            }
+            Operation::Token(operation) => self.tokens.execute(operation, now),
+            Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
+            Operation::DeclareDefaults(worker, defaults) => self.nodes.declare(*worker, defaults).map(|()| Answer::Ok),
+            Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
+            Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
+            Operation::Erase(tasks) => self.tasks.erase(tasks),
+            Operation::Pause(operation) => {
+                let answer = self.pauses.execute(operation, |node| self.nodes.of_node(node).is_some())?;
+                if let Some(kind) = operation.kind() {
+                    self.tasks.pause_kind(kind, self.pauses.is_paused(kind));
+                }
+                if operation.kind().is_none() {
+                    self.review_offers();
+                }
+                Ok(answer)
+            }
+        }
+    }
+
+    /// Tells the tasks which of them the worker on a node can run, after its session or its drain has changed.
+    fn review_offer(&mut self, node: NodeId) {
+        let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
+        let run = session.map(|it| &it.holder).filter(|run| self.has_slots(&run.offer) && !self.is_drained(run));
+        self.tasks.set_offer(node, run.map(|run| &run.offer));
+    }
+
+    /// Does the same for all nodes with a session.
+    pub(super) fn review_offers(&mut self) {
+        let nodes: Vec<NodeId> = self.nodes.sessions().iter().map(|(_, session)| session.holder.node).collect();
+        nodes.into_iter().for_each(|node| self.review_offer(node));
+    }
+
+    /// Applies an operator's change of a node's role. The roster is about nodes with the secret of the cluster. A
+    /// worker without it has one role, and can only be removed, with all that it holds.
+    fn change_roster(&mut self, change: RosterChange, changes: &mut Vec<ClusterChange>) -> Result<(), Refused> {
+        match change {
+            RosterChange::Promote(node) | RosterChange::Demote(node) if self.joins.has(node) => Err(Refused::Invalid(
+                format!("{node} has joined with a token for workers, so it has no vote and cannot get one"),
+            )),
+            RosterChange::Remove(node) if self.joins.has(node) => {
+                self.joins.remove(node, self.time);
+                if let Some((session, _)) = self.nodes.of_node(node) {
+                    self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
+                }
+                for (_, session) in self.clients.hosted(node) {
+                    self.end_client(session, ClientEnd::Killed, changes);
+                }
+                Ok(())
+            }
+            change => self.change_seats(change),
+        }
+    }
+
+    /// Returns the greatest total size of all keys, in bytes.
+    pub(super) fn room_for_keys(&self) -> u64 {
+        self.quota.left(self.charged_bytes() - self.keys.bytes())
+    }
+
+    fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        let limit = self.room_for_keys();
+        let ceilings = self.prefix_quotas.beside(&self.tasks);
+        let context = WriteContext { time: self.time, limit, ceilings, clients: &self.clients, rights: &self.rights };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let revision = step.upcoming();
+        match operation {
+            Operation::Put(put) => self.keys.put(put, revision, &context, step.changes)?,
+            Operation::Delete(delete) => self.keys.delete(delete, revision, &context, step.changes)?,
+            Operation::Transact(transaction) => {
+                return self.keys.transact(transaction, &context, step).map(Answer::Transacted);
+            }
+            other => unreachable!("{other:?} is about no key"),
+        }
+        step.grant();
+        Ok(match operation {
+            Operation::Put(put) if put.sequence => Answer::Sequenced { key: put.key_at(revision), revision },
+            _ => Answer::Written(revision),
+        })
+    }
+
+    pub(super) fn change_shards(
+        &mut self,
+        operation: &ShardOperation,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.clients.require(operation.session)?;
+        let room = match operation.set.purpose {
+            SetPurpose::Application => self.room_beside_tasks(),
+            SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(),
+        };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let members_max = super::compat::shards::max_members(self.version);
+        self.rights.shards.execute(operation, (room, members_max), step).map(|()| Answer::Ok)
+    }
+
+    /// Renews those of the sessions that exist, and returns the others.
+    fn renew(&mut self, sessions: &[SessionId], changes: &mut Vec<ClusterChange>) -> Vec<SessionId> {
+        let (mut renewed, mut ended) = (Vec::new(), Vec::new());
+        for &session in sessions {
+            if self.clients.renew(session, self.time).is_some() {
+                continue;
+            }
+            match self.nodes.renew(session, self.time) {
+                Some(deadline) => renewed.push((session, deadline)),
+                None => ended.push(session),
+            }
+        }
+        if !renewed.is_empty() {
+            changes.push(ClusterChange::Renewed(renewed));
+        }
+        ended
+    }
+
+    fn expire(&mut self, before: ClusterTime, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        // A session never ends before its deadline in cluster time, even if the proposer names a later time.
+        let time = if is_on(Bug::ExpiresEarly) { before + Duration::from_secs(2) } else { before.min(self.time) };
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.follow_plans(time, step);
+        self.tasks.follow_waits(time, step);
+        self.tasks.tend_jobs(time, step);
+        self.tasks.unpin();
+        // Old records are removed first. A task that ends with its session below is therefore visible after this step.
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
+        self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
+        self.tasks.discard_steps();
+        self.tasks.expire_retired_keys(time);
+        self.tasks.discard_rounds();
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
+        let most = changes.len() + MAX_ENDED_AT_ONCE;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            if changes.len() > most {
+                break;
+            }
+            if let Some(session) = self.nodes.sessions().due(time) {
+                self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
+            } else if let Some(session) = self.clients.sessions().due(time) {
+                self.end_client(session, ClientEnd::Expired, changes);
+            } else {
+                break;
+            }
+        }
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
+        // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due already.
+        self.announce(changes);
+        Ok(Answer::Ok)
+    }
+
+    fn decide(&mut self, command: &MasterCommand, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let (task, result) = match command {
+            MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
+                let run = Run { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
+                return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
+            }
+            MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
+                let (offer, outside) = ((**offer).clone(), Some((**outside).clone()));
+                let run = Run { node: *worker, incarnation: *moves, offer, outside };
+                return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
+            }
+            MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
+            MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
+            MasterCommand::Assign { attempt, session } => {
+                (Some(attempt.task), self.assign(*attempt, *session, GpuSet::NONE, changes))
+            }
+            MasterCommand::AssignGpus { attempt, session, gpus } => {
+                (Some(attempt.task), self.assign(*attempt, *session, *gpus, changes))
+            }
+            MasterCommand::AssignSubmitted { ticket, session } => {
+                return self.assign_submitted(*ticket, *session, changes);
+            }
+            MasterCommand::Release { task, fence, cause } => {
+                (Some(*task), self.tasks.release(*task, *fence, *cause, step).map(|()| Answer::Ok))
+            }
+            MasterCommand::PassOver { task } => {
+                self.tasks.put_on_standby(*task);
+                return Ok(Answer::Ok);
+            }
+            MasterCommand::Stopped { task, fence } => {
+                self.tasks.confirm_stop(*task, *fence, step);
+                return Ok(Answer::Ok);
+            }
+            MasterCommand::Finish { task, fence, outcome } => {
+                return Ok(self.finish(*task, *fence, outcome, changes));
+            }
+        };
+        if result.is_err() {
+            changes.push(ClusterChange::Void { task });
+        }
+        result
+    }
+
+    fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
+        let (tasks, mut metadata, mut step) = self.for_effects(changes);
+        tasks.finish((task, fence), outcome, &mut metadata, &mut step)
+    }
+
+    /// Divides the state into the parts that a result or a step changes together.
+    pub(super) fn for_effects<'a>(
+        &'a mut self,
+        changes: &'a mut Vec<ClusterChange>,
+    ) -> (&'a mut Tasks, Metadata<'a>, Step<'a>) {
+        let others = self.charged_bytes() - self.keys.bytes() - self.counters.bytes();
+        let Self { time, revision, clients, tasks, keys, rights, counters, quota, .. } = self;
+        let metadata = Metadata { keys, counters, clients, rights, quota: *quota, others };
+        (tasks, metadata, Step { time: *time, revision, changes })
+    }
+
+    fn assign_submitted(
+        &mut self,
+        ticket: Ticket,
+        session: SessionId,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        // With a once key, the submission may have found an older task, for which the master has not chosen this worker.
+        let task = match self.clients.answer(ticket.client, ticket.seq) {
+            Some(Answer::Submitted(tasks)) => tasks.get(ticket.place as usize).filter(|submitted| submitted.fresh),
+            _ => None,
+        };
+        let result = match task {
+            Some(&Submitted { task, .. }) => self.assign(Attempt { task, number: 1 }, session, GpuSet::NONE, changes),
+            None => Err(Refused::NotFound),
+        };
+        changes.push(ClusterChange::Redeemed { ticket });
+        result
+    }
+
+    fn assign(
+        &mut self,
+        attempt: Attempt,
+        session: SessionId,
+        gpus: GpuSet,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
+        self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.assign(
+            (attempt, gpus),
+            session,
+            run.location(),
+            &run.offer,
+            self.nodes.defaults_of(session),
+            step,
+        )?;
+        if run.outside.is_some() {
+            self.tasks
+                .set_runner(attempt, Runner { worker: run.node, name: run.offer.label.clone(), via: run.location() });
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn open_node(&mut self, run: Run, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        let Run { node, incarnation, .. } = run;
+        self.check_node(&run, ttl)?;
+        self.check_build(&run.offer)?;
+        // The link to a removed worker may still be open for a moment.
+        if self.joins.is_removed(node) {
+            return Err(Refused::Invalid("an operator has removed this worker".into()));
+        }
+        let session = match self.nodes.of_node(node) {
+            Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
+            Some((session, known)) if known == incarnation || is_on(Bug::RunsShareSessions) => {
+                self.nodes.update(session, self.time, Run { incarnation: known, ..run }, ttl);
+                session
+            }
+            older => {
+                if let Some((session, _)) = older {
+                    self.end_node(session, |_| ReleaseCause::SessionEnded, changes);
+                }
+                self.end_hosted(Host { node, incarnation }, changes);
+                self.joins.note_return(node, self.time, self.version);
+                self.revision = self.revision.next();
+                self.nodes.open(self.revision, self.time, run, ttl)
+            }
+        };
+        Ok(self.announce_session(node, session, changes))
+    }
+
+    /// Tells the tasks and the master of a session that was opened or changed.
+    pub(super) fn announce_session(
+        &mut self,
+        node: NodeId,
+        session: SessionId,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Answer {
+        self.review_offer(node);
+        let opened = self.nodes.sessions().get(session).expect("it was just opened").for_master(session);
+        changes.push(ClusterChange::NodeOpened(Box::new(opened)));
+        Answer::Registered(session)
+    }
+
+    fn say_goodbye(
+        &mut self,
+        session: SessionId,
+        begun: &Begun,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?;
+        let cause = |fence| if begun.contains(fence) { ReleaseCause::NotHeld } else { ReleaseCause::HandedBack };
+        self.end_node(session, cause, changes);
+        Ok(Answer::Ok)
+    }
+
+    /// Ends a node's session and takes back its attempts. The cause may differ for each fence.
+    fn end_node(
+        &mut self,
+        session: SessionId,
+        cause: impl Fn(Fence) -> ReleaseCause,
+        changes: &mut Vec<ClusterChange>,
+    ) {
+        let Some(Run { node, offer, outside, .. }) = self.nodes.close(session) else { return };
+        changes.push(ClusterChange::NodeEnded { session, node, via: outside.as_ref().map(|outside| outside.via) });
+        if outside.is_some() {
+            self.pauses.forget_worker(node);
+        }
+        if offer.never_votes {
+            self.joins.note_departure(node, self.time, self.version);
+        } else {
+            self.joins.note_absence(node, self.time, self.version);
+        }
+        self.review_offer(node);
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        self.tasks.end_session(session, cause, step);
+    }
+
+    /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the master.
+    /// A command that changes the roster also stores a reply, so the roster need not be compared.
+    fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
+        if self.revision == revision && self.content_without_roster() != content {
+            self.revision = revision.next();
+        }
+        self.announce_if_changed(changes);
+    }
+
+    fn announce_if_changed(&mut self, changes: &mut Vec<ClusterChange>) {
+        if self.upcoming() != self.next_expiry {
+            self.announce(changes);
+        }
+    }
+
+    fn announce(&mut self, changes: &mut Vec<ClusterChange>) {
+        self.next_expiry = self.upcoming();
+        changes.push(ClusterChange::NextExpiry(self.next_expiry()));
+    }
+
+    pub(super) fn upcoming(&self) -> Option<ClusterTime> {
+        if self.tasks.next_to_give_way(self.quota, self.bytes_beside_tasks()).is_some() {
+            return Some(ClusterTime(0));
+        }
+        super::earliest([
+            self.clients.sessions().next_expiry(),
+            self.nodes.sessions().next_expiry(),
+            self.tasks.next_expiry(),
+            self.keys.next_expiry(),
+            self.counters.next_expiry(),
+            self.joins.next_expiry(),
+            self.schedules.next_retry(),
+            self.actors.next_expiry(),
+        ])
+    }
+}
+
+fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
+    changes.push(ClusterChange::NotOpened { node, why: why.clone() });
+}
+
+/// The number of tasks that wait for permits and are handled by any command, beside those that it has caused.
+const ADMITTED_BY_ANY: usize = 2;
+
+/// The same number for `Expire`, of which the master has one in flight. It takes a few milliseconds.
+const ADMITTED_BY_EXPIRE: usize = 512;

@@ -1,0 +1,134 @@
+//! The quota of the whole state, and its shares for tasks and once keys.
+
+use serde::{Deserialize, Serialize};
+
+use super::{MAX_BYTES, QUOTAS};
+use crate::version::Version;
+use crate::{Capacity, Refused, Resource};
+
+/// The greatest total size of tasks, keys, rights and counters, in bytes. It is a part of the replicated state, so all
+/// replicas refuse the same operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Quota(pub u64);
+
+impl Quota {
+    /// Returns the part that tasks may take, and so the backlog, too. Keys, rights and results always have room beside
+    /// it.
+    #[must_use]
+    pub fn for_backlog(self) -> u64 {
+        self.0 / 8 * 7
+    }
+
+    /// Returns the total size of all task records above which task results are not stored. Results of accepted work may
+    /// exceed the quota.
+    pub(crate) fn with_results(self) -> u64 {
+        self.0.saturating_mul(2)
+    }
+
+    /// Returns the size for which tasks count against all other data, in bytes: at most seven eighths of what that data
+    /// leaves. So tasks never take its last room, although the size of a result is unknown when its task is accepted (D22).
+    pub(crate) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
+        if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
+    }
+
+    /// Returns the same quota, or refuses one that is too small or too large.
+    pub(crate) fn checked(self) -> Result<Self, Refused> {
+        if QUOTAS.contains(&self.0) {
+            return Ok(self);
+        }
+        let (least, most) = (QUOTAS.start() >> 20, QUOTAS.end() >> 20);
+        Err(Refused::Invalid(format!("a quota is between {least} MiB and {most} MiB, not {} bytes", self.0)))
+    }
+
+    /// Returns the bytes that may be added if so many are taken.
+    pub(crate) fn left(self, taken: u64) -> u64 {
+        self.0.saturating_sub(taken)
+    }
+
+    /// Puts the size of this quota into a refusal by [`full`].
+    pub(crate) fn named_in(self, refused: Refused) -> Refused {
+        if self != Self::default() && refused == full() { self.full() } else { refused }
+    }
+
+    fn full(self) -> Refused {
+        Refused::Quota(format!("the cluster is full: all that is kept may take {} MiB together", self.0 >> 20))
+    }
+}
+
+impl Default for Quota {
+    fn default() -> Self {
+        Self(MAX_BYTES)
+    }
+}
+
+/// The parts of the quota for data that is stored only for a time. A client can create such data without end, for
+/// example with a new once key for each call. These limits leave room for keys, rights and counters.
+///
+/// Tasks, together with the once keys of counters, may take seven eighths of the quota. Once keys may take half of what
+/// tasks leave. So neither can fill the last sixteenth.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Shares {
+    /// The share of all task records, and of the once keys of counters.
+    pub(crate) tasks: Share,
+    /// The share of the once keys of counters.
+    pub(crate) marks: Share,
+}
+
+/// A part of the quota.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Share {
+    taken: u64,
+    limit: u64,
+}
+
+impl Shares {
+    /// Returns the shares in this cluster version, if tasks and the once keys of counters take so many bytes.
+    pub(crate) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
+        if version < Version::V3 {
+            let all = Share { taken: 0, limit: u64::MAX };
+            return Self { tasks: all, marks: all };
+        }
+        Self {
+            tasks: Share { taken: tasks + marks, limit: quota.for_backlog() },
+            marks: Share { taken: marks, limit: quota.left(tasks) / 2 },
+        }
+    }
+}
+
+impl Share {
+    /// Returns true if so many bytes can be added.
+    pub(crate) fn has_room(self, bytes: u64) -> bool {
+        bytes <= self.left()
+    }
+
+    /// Returns the bytes that can be added.
+    pub(crate) fn left(self) -> u64 {
+        self.limit.saturating_sub(self.taken)
+    }
+
+    pub(crate) fn capacity(self, resource: Resource) -> Capacity {
+        resource.at(self.taken, self.limit)
+    }
+
+    /// Returns the share after so many bytes were added.
+    pub(crate) fn with(self, bytes: u64) -> Self {
+        Self { taken: self.taken.saturating_add(bytes), ..self }
+    }
+
+    /// Returns the smallest quota whose [part for tasks](Quota::for_backlog) holds what is taken, in bytes.
+    pub(crate) fn quota_for_tasks(self) -> u64 {
+        self.taken.div_ceil(7).saturating_mul(8)
+    }
+
+    /// Returns the present and the greatest size for a refusal: `56 of 56 MiB`.
+    pub(crate) fn in_words(self) -> String {
+        let mib = |bytes: u64| bytes.div_ceil(1024 * 1024);
+        format!("{} of {} MiB", mib(self.taken), mib(self.limit))
+    }
+}
+
+/// Returns the refusal of an operation for which the cluster has no room. [`Quota::named_in`] puts in another quota than
+/// the standard one.
+pub(crate) fn full() -> Refused {
+    Quota::default().full()
+}

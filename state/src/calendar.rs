@@ -1,0 +1,221 @@
+//! The date in the replicated state, and the dates of earlier cluster times.
+//!
+//! Cluster time stands still while there is no leader, so it says nothing about the date. The leader therefore begins
+//! each entry with the date by its wall clock ([`Command::Date`](super::Command::Date)). The state stores how far the
+//! date is ahead of cluster time, and since when. So no record needs a date of its own.
+//!
+//! # Invariants
+//!
+//! * The present date is the last one that a leader has told, however wrong the earlier ones were.
+//! * No lease, session or fence depends on the date.
+//! * There are at most [`SPANS_MAX`] spans.
+
+use serde::{Deserialize, Serialize};
+
+use super::digest::{Tag, fingerprint};
+use crate::types::{ClusterTime, UnixTime};
+
+/// The dates of cluster times. It is empty before [`Version::V4`](crate::version::Version::V4).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Calendar {
+    /// Oldest first.
+    spans: Vec<Span>,
+    /// The date at which the cluster last began to work after an outage.
+    resumed: UnixTime,
+    #[serde(skip)]
+    digest: u64,
+}
+
+/// A period in which the date and cluster time advanced together. It ends where the next one begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Span {
+    since: ClusterTime,
+    /// The time by which the date is ahead of cluster time.
+    ahead_ms: u64,
+}
+
+/// The time of a decision, by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Now {
+    pub(super) time: ClusterTime,
+    /// `None` until a leader has told the date.
+    pub(super) date: Option<UnixTime>,
+}
+
+impl Calendar {
+    /// Returns the date of a past or future cluster time. `None` if no leader had told the date by then.
+    ///
+    /// Cluster time never runs faster than real time, so the date only gets further ahead of it. A span that breaks
+    /// this order had a wrong clock, and the next right one counts instead: a wrong clock mostly begins with a boot, and
+    /// is corrected while the cluster runs.
+    #[must_use]
+    pub fn date_of(&self, time: ClusterTime) -> Option<UnixTime> {
+        let present = self.spans.last()?;
+        if time >= present.since {
+            return Some(present.date_of(time));
+        }
+        let own = self.spans.partition_point(|span| span.since <= time).checked_sub(1)?;
+        let is_possible = |span: &&Span| !present.is_behind(span);
+        let furthest = self.spans[..own].iter().filter(is_possible).max_by_key(|span| span.ahead_ms);
+        let mut later = self.spans[own..].iter().filter(is_possible);
+        later.find(|span| furthest.is_none_or(|earlier| !span.is_behind(earlier))).map(|span| span.date_of(time))
+    }
+
+    /// Returns the first cluster time whose date is not before this one. It is zero if no known date is earlier.
+    #[must_use]
+    pub fn time_of(&self, date: UnixTime) -> ClusterTime {
+        let first = self.spans.iter().enumerate().find_map(|(index, span)| {
+            let offset_ms = date.0.saturating_sub(self.date_of(span.since)?.0);
+            let time = ClusterTime(span.since.0.saturating_add(offset_ms));
+            self.spans.get(index + 1).is_none_or(|next| time < next.since).then_some(time)
+        });
+        first.filter(|time| *time > self.spans[0].since).unwrap_or(ClusterTime(0))
+    }
+
+    /// Returns the present time by both clocks.
+    pub(crate) fn now(&self, time: ClusterTime) -> Now {
+        Now { time, date: self.date_of(time) }
+    }
+
+    /// Returns true if this date passed before the end of the last outage.
+    pub(super) fn is_missed(&self, date: UnixTime) -> bool {
+        date < self.resumed
+    }
+
+    /// Records the date of an entry. `previous` is the time of the entry before it. Returns true if the date differs
+    /// from the one that the calendar would have computed.
+    pub(super) fn observe(&mut self, date: UnixTime, previous: ClusterTime, time: ClusterTime) -> bool {
+        let span = Span { since: time, ahead_ms: date.0.saturating_sub(time.0) };
+        let known_ms = self.spans.last().map(|last| last.ahead_ms);
+        let has_moved = known_ms.is_none_or(|known_ms| known_ms.abs_diff(span.ahead_ms) > TOLERANCE_MS);
+        let has_jumped = known_ms.is_none_or(|known_ms| span.ahead_ms.saturating_sub(known_ms) > OUTAGE_MS);
+        let was_out = has_jumped || time.0.saturating_sub(previous.0) > STALL_MS;
+        if !has_moved && !was_out {
+            return false;
+        }
+        self.resumed = if was_out { date } else { self.resumed.min(date) };
+        if has_moved {
+            self.push(span);
+        }
+        self.seal();
+        has_moved
+    }
+
+    /// Returns true if no leader has told the date.
+    pub(super) fn is_empty(&self) -> bool {
+        self.spans.is_empty()
+    }
+
+    /// Returns the hash. It is zero for an empty calendar, as in builds that know none.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Takes over the calendar of a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(super) fn restore(&mut self, calendar: Self) -> bool {
+        let is_sound = self.is_empty() && (1..=SPANS_MAX).contains(&calendar.spans.len());
+        *self = calendar;
+        self.seal();
+        is_sound
+    }
+
+    /// Adds a span. Without room, the span that differs least from the one before it is removed.
+    fn push(&mut self, span: Span) {
+        if self.spans.len() == SPANS_MAX {
+            let step_ms = |&place: &usize| self.spans[place].ahead_ms.abs_diff(self.spans[place - 1].ahead_ms);
+            let least = (1..SPANS_MAX).min_by_key(step_ms).expect("there are several spans");
+            self.spans.remove(least);
+        }
+        self.spans.push(span);
+    }
+
+    fn seal(&mut self) {
+        self.digest = fingerprint(Tag::Calendar, &*self);
+    }
+}
+
+impl Span {
+    fn date_of(&self, time: ClusterTime) -> UnixTime {
+        UnixTime(time.0.saturating_add(self.ahead_ms))
+    }
+
+    fn is_behind(&self, earlier: &Self) -> bool {
+        self.ahead_ms.saturating_add(SKEW_MS) < earlier.ahead_ms
+    }
+}
+
+/// The greatest difference between the date of the state and that of the leader, in milliseconds. Smaller ones come
+/// from reading two clocks one after the other.
+pub(super) const TOLERANCE_MS: u64 = 10;
+
+/// The jump of the date from which on the cluster was out, in milliseconds. A usual failover is shorter.
+const OUTAGE_MS: u64 = 1_000;
+
+/// The time between two entries from which on the cluster was out, in milliseconds. Nodes renew their sessions twice
+/// as often in the slowest profile.
+const STALL_MS: u64 = 5_000;
+
+/// The difference between the clocks of two leaders from which on one of them was wrong, in milliseconds.
+const SKEW_MS: u64 = 60_000;
+
+/// The number of spans. Each change of the leader adds one.
+const SPANS_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DATE: u64 = 1_800_000_000_000;
+    const YEAR: u64 = 365 * 24 * 3_600_000;
+
+    /// Returns the calendar after entries with these cluster times and dates.
+    fn told(entries: &[(u64, u64)]) -> Calendar {
+        let mut calendar = Calendar::default();
+        for &(time, date) in entries {
+            calendar.observe(UnixTime(date), ClusterTime(time), ClusterTime(time));
+        }
+        calendar
+    }
+
+    fn dates<const N: usize>(calendar: &Calendar, times: [u64; N]) -> [u64; N] {
+        times.map(|time| calendar.date_of(ClusterTime(time)).unwrap().0)
+    }
+
+    #[test]
+    fn times_before_and_after_an_outage_have_their_own_dates() {
+        assert_eq!(Calendar::default().date_of(ClusterTime(1)), None);
+        let calendar = told(&[(100, DATE), (200, DATE + 103), (300, DATE + YEAR)]);
+        assert_eq!(calendar.date_of(ClusterTime(99)), None, "the cluster may have been out since then");
+        assert_eq!(dates(&calendar, [100, 299, 300, 400]), [DATE, DATE + 199, DATE + YEAR, DATE + YEAR + 100]);
+        assert!(calendar.is_missed(UnixTime(DATE + YEAR - 1)) && !calendar.is_missed(UnixTime(DATE + YEAR)));
+    }
+
+    #[test]
+    fn a_date_gives_the_first_time_that_is_not_before_it() {
+        assert_eq!(Calendar::default().time_of(UnixTime(DATE)), ClusterTime(0));
+        // An outage, then a leader whose clock is a little late, and one whose clock is wrong until it is corrected.
+        let calendar =
+            told(&[(100, DATE), (200, DATE + 500), (300, DATE + 550), (400, DATE + YEAR), (500, DATE + 800)]);
+        assert_eq!(calendar.time_of(UnixTime(DATE)), ClusterTime(0), "earlier times have no date");
+        for date in (DATE + 1..DATE + 1_000).map(UnixTime) {
+            let first = (100..).map(ClusterTime).find(|time| calendar.date_of(*time) >= Some(date));
+            assert_eq!(Some(calendar.time_of(date)), first, "{date:?}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_date_leaves_no_trace_when_it_is_corrected() {
+        for wrong in [DATE + YEAR, 1_000] {
+            let calendar = told(&[(0, DATE), (100, wrong), (200, DATE + 5_200)]);
+            assert_eq!(dates(&calendar, [50, 150, 250]), [DATE + 50, DATE + 5_150, DATE + 5_250], "{wrong}");
+            assert!(!calendar.is_missed(UnixTime(DATE + 5_200)));
+        }
+    }
+
+    #[test]
+    fn many_short_outages_do_not_push_out_a_long_one() {
+        let short = (1..1_000).map(|step| (100 + step, DATE + YEAR + 50 * step));
+        let calendar = told(&[(0, DATE), (100, DATE + YEAR)].into_iter().chain(short).collect::<Vec<_>>());
+        assert_eq!((calendar.spans.len(), dates(&calendar, [99, 100])), (SPANS_MAX, [DATE + 99, DATE + YEAR]));
+    }
+}

@@ -1,0 +1,555 @@
+//! Commands of the replicated log.
+//!
+//! # Invariants
+//!
+//! * A command carries all preconditions of the decision behind it, and changes nothing if one of them fails. An old
+//!   decision is therefore harmless wherever it lands in the log.
+//! * The result of a command depends only on the state, the time of the entry and the command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_BEGUN, Quota};
+use super::compat::Offer;
+use super::nodes::defaults::{KindDefaults, defaults_size};
+#[cfg(doc)]
+use super::{Answer, Refused};
+use crate::mutants::{Bug, is_on};
+use crate::numbered::numbered_in_old_form;
+use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
+use crate::version::{Build, Version};
+use crate::{
+    ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
+    LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PackedOptions, PauseOperation, Purge, Put,
+    ReleaseCause, Remedy, Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission,
+    TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
+};
+
+/// One command of the replicated log. An entry carries a batch of them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Command {
+    /// Opens a client session. Answered with [`Answer::Registered`]. If it is repeated, it opens another session, and
+    /// the first one expires unused.
+    Register {
+        /// Time to live without a renewal.
+        ttl: Duration,
+    },
+    /// One request of a client session. It is executed once, even if it arrives several times.
+    Client {
+        /// The session.
+        session: SessionId,
+        /// The number of the request within its session.
+        seq: Seq,
+        /// The client has received the answers to all requests before this one.
+        first_incomplete: Seq,
+        /// The operation to execute.
+        operation: Operation,
+    },
+    /// Renews sessions that showed signs of life. Answered with [`Answer::Renewed`], which names the sessions that do not exist.
+    Renew {
+        /// The sessions, of clients and of nodes.
+        sessions: Vec<SessionId>,
+    },
+    /// Deletes the stored replies that a client has received. It is needed for clients that may send no other request
+    /// for a long time. Answered with [`Answer::Ok`].
+    Heard {
+        /// The client's session.
+        session: SessionId,
+        /// The client has received the answers to all requests before this one.
+        first_incomplete: Seq,
+    },
+    /// Ends sessions and records whose deadline has passed, up to a limited number. Nothing ends before its deadline in
+    /// cluster time, even if `before` is later.
+    Expire {
+        /// Everything with a deadline up to this cluster time expires.
+        before: ClusterTime,
+    },
+    /// A decision of the master.
+    Master(MasterCommand),
+    /// Raises the cluster version by one, because every node speaks the next one. Answered with [`Answer::Ok`].
+    Raise {
+        /// The next version.
+        version: Version,
+    },
+    /// Opens a client session of a worker that has joined with a token. No other such worker can send requests under
+    /// it. Answered and repeated like [`Self::Register`]. Since [`Version::V3`].
+    RegisterWorker {
+        /// Time to live without a renewal.
+        ttl: Duration,
+        /// The worker.
+        worker: NodeId,
+    },
+    /// The date by the leader's wall clock. It is the first command of each entry. Since [`Version::V4`].
+    Date(UnixTime),
+    /// Decides about dates of schedules that are due. Answered with [`Answer::Count`]: the number of schedules that
+    /// could not go on. Since [`Version::V4`].
+    Ticks(Vec<DueDates>),
+}
+
+/// An operation that a client can request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Operation {
+    /// Records these tasks, all or none. Answered with [`Answer::Submitted`], with one id per task in the same order.
+    Submit(Vec<TaskSpec>),
+    /// Ends a task that has not ended yet. Answered with [`Answer::Task`].
+    Cancel {
+        /// The task.
+        task: TaskId,
+        /// The reason, which is shown with the task.
+        reason: String,
+    },
+    /// Sets a key. Answered with [`Answer::Written`], or with [`Answer::Sequenced`] for a sequence key.
+    Put(Put),
+    /// Removes a key. Answered with [`Answer::Written`], or [`Refused::NotFound`].
+    Delete(Delete),
+    /// Reads and writes several keys in one step. Answered with [`Answer::Transacted`].
+    Transact(Transaction),
+    /// Ends the session of this request. Answered with [`Answer::Ok`].
+    Close,
+    /// Opens a session with a label, and optionally bound to the process that hosts it. Answered with [`Answer::Registered`].
+    OpenSession(OpenSession),
+    /// Ends any client session. Answered with [`Answer::Ok`], or [`Refused::NoSession`].
+    EndSession {
+        /// The session.
+        session: SessionId,
+        /// The reason.
+        cause: ClientEnd,
+    },
+    /// Claims a right, or changes one.
+    Right(RightOperation),
+    /// Adds to a counter, or removes it.
+    Counter(CounterOperation),
+    /// Changes which nodes shall vote. Answered with [`Answer::Ok`] as soon as the change of the roster is recorded.
+    /// The leader then changes the configuration step by step.
+    Roster(RosterChange),
+    /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`]. Since
+    /// [`Version::V3`].
+    Purge(Purge),
+    /// Sets the quota. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    SetQuota(Quota),
+    /// Records a join token. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    CreateJoinToken(NewJoinToken),
+    /// Admits a worker with a join token, or renews its admission. Answered with [`Answer::Joined`]. Since
+    /// [`Version::V3`].
+    Join(Join),
+    /// Creates or revokes a token. Since [`Version::V3`].
+    Token(TokenOperation),
+    /// Removes the records of those of these tasks that failed or were lost. Answered with [`Answer::Count`]. Since
+    /// [`Version::V3`].
+    ForgetTasks(Vec<TaskId>),
+    /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline. Since
+    /// [`Version::V3`].
+    SubmitPlanned {
+        /// The tasks.
+        tasks: Vec<TaskSpec>,
+        /// The plans, by the places of their tasks, counted from zero.
+        plans: BTreeMap<u32, TaskPlan>,
+    },
+    /// Tells the date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
+    SetDate(UnixTime),
+    /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
+    Schedule(ScheduleOperation),
+    /// The form of [`Operation::AddUndo`] from [`Version::V3`] to [`Version::V7`].
+    Undo {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The task that undoes it.
+        by: Box<TaskSpec>,
+    },
+    /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::V3`].
+    Limit(LimitOperation),
+    /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::V3`].
+    Pause(PauseOperation),
+    /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
+    Tree(TreeOperation),
+    /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Ok`], or with
+    /// [`Refused::NotHeld`] if the attempt has ended and stopped. Since [`Version::V4`].
+    Report {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The report.
+        report: AttemptReport,
+    },
+    /// Removes the records of done and cancelled tasks, a limited number at a time. The reason is not used. Answered
+    /// with [`Answer::Purged`]. Since [`Version::V4`].
+    RemoveEnded(Purge),
+    /// Records tasks like [`Operation::SubmitPlanned`]. Some of them have options. Since [`Version::V4`].
+    SubmitWith {
+        /// The tasks.
+        tasks: Vec<TaskSpec>,
+        /// The plans, by the places of their tasks, counted from zero.
+        plans: BTreeMap<u32, TaskPlan>,
+        /// The options, by the same places.
+        options: BTreeMap<u32, PackedOptions>,
+    },
+    /// Joins or leaves a set of shards, or releases some. Since [`Version::V6`].
+    Shards(ShardOperation),
+    /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
+    Actors(ActorOperation),
+    /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`]. Since
+    /// [`Version::V8`].
+    DecideHeld(HeldVerdict, BTreeSet<TaskId>),
+    /// Lets the records of these ended tasks give way when room is short. Answered with [`Answer::Count`]. Since
+    /// [`Version::V8`].
+    Acknowledge(Vec<TaskId>),
+    /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
+    /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
+    /// if the attempt has ended. Since [`Version::V8`].
+    AddUndo {
+        /// The task of the attempt.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The task that undoes it.
+        by: Box<TaskDefinition>,
+    },
+    /// Creates or changes a job. Since [`Version::V8`].
+    Job(JobRef, JobAction),
+    /// Sets defaults for the attempts of a worker, until its session ends. Since [`Version::V8`].
+    DeclareDefaults(NodeId, KindDefaults),
+    /// Changes a step of a task. Since [`Version::V8`].
+    Step {
+        /// The task.
+        task: TaskId,
+        /// The name of the step.
+        name: String,
+        /// The change.
+        action: StepAction,
+    },
+    /// Replays dead tasks. Answered with [`Answer::Replayed`]. Since [`Version::V9`].
+    Replay(Box<Replay>),
+    /// [Erases](crate::erasure) ended tasks, also if their records have expired. Answered with [`Answer::Erased`].
+    /// Since [`Version::V9`].
+    Erase(Vec<TaskId>),
+    /// Ends the pause of a task. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    Remedy {
+        /// The task.
+        task: TaskId,
+        /// The change that removes its obstacle.
+        remedy: Remedy,
+    },
+    /// Sets or clears the quota of a prefix. Answered with [`Answer::Ok`]. Since [`Version::V9`].
+    SetPrefixQuota {
+        /// The beginning of the names that count.
+        prefix: String,
+        /// The quota in bytes, or `None` to clear it.
+        bytes: Option<u64>,
+    },
+}
+
+impl Operation {
+    /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not included.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Submit(_) | Self::SubmitPlanned { .. } | Self::SubmitWith { .. } => {
+                let Submission { tasks, plans, options } = self.submission().unwrap_or(Submission::NONE);
+                let parts = tasks.iter().map(TaskSpec::size).chain(plans.values().map(TaskPlan::size));
+                parts.chain(options.values().map(|options| 5 + options.size())).sum()
+            }
+            Self::Cancel { reason, .. } => reason.len(),
+            Self::Job(job, action) => 20 + job.name.len() + action.size(),
+            Self::Step { name, action, .. } => name.len() + action.size(),
+            Self::Replay(replay) => replay.size(),
+            Self::Remedy { remedy, .. } => remedy.size(),
+            Self::Put(put) => put.size(),
+            Self::Delete(delete) => 20 + delete.key.len(),
+            Self::Transact(transaction) => transaction.size(),
+            Self::OpenSession(opening) => opening.about.label.len(),
+            Self::Right(operation) => operation.size(),
+            Self::Counter(operation) => operation.size(),
+            Self::Purge(purge) | Self::RemoveEnded(purge) => {
+                40 + purge.reason.len() + purge.filter.kind.as_ref().map_or(0, String::len)
+            }
+            Self::SetPrefixQuota { prefix, .. } => 20 + prefix.len(),
+            Self::Join(join) => 100 + join.name.len(),
+            Self::CreateJoinToken(_) => 50,
+            Self::Token(operation) => operation.size(),
+            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) | Self::Erase(tasks) => 10 * tasks.len(),
+            Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
+            Self::DeclareDefaults(_, defaults) => 20 + defaults_size(defaults),
+            Self::SetDate(_) => 10,
+            Self::Schedule(operation) => operation.size(),
+            Self::AddUndo { by, .. } => 20 + by.size(),
+            Self::Undo { by, .. } => 20 + by.size(),
+            Self::Limit(operation) => 50 + operation.name().len(),
+            Self::Pause(operation) => operation.size(),
+            Self::Tree(operation) => operation.size(),
+            Self::Shards(operation) => operation.size(),
+            Self::Actors(operation) => operation.size(),
+            Self::Report { report, .. } => 20 + report.size(),
+            Self::Close | Self::EndSession { .. } | Self::Roster(_) | Self::SetQuota(_) => 0,
+        }
+    }
+}
+
+/// An operator's change of the roster. Repeating a change has no further effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum RosterChange {
+    /// The node becomes a voter, in addition to the present voters.
+    Promote(NodeId),
+    /// The node stops voting, and no other node takes its place.
+    Demote(NodeId),
+    /// The node stops voting and must leave the cluster. Another node may take its place as a voter.
+    Remove(NodeId),
+}
+
+/// A decision of the master. Only the master proposes these commands, tagged with its epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum MasterCommand {
+    /// Opens the session of a node's process. If an older process of the same node has a session, that session ends in
+    /// the same step, because the new process is proof that the older one is dead (F12). If the command is repeated for
+    /// the same process, it only updates the offer and renews the session.
+    OpenNode {
+        /// The node.
+        node: NodeId,
+        /// The node's incarnation.
+        incarnation: Incarnation,
+        /// The slots, task kinds and labels that the node offers.
+        offer: Box<WorkerOffer>,
+        /// Time to live of the session without a renewal.
+        ttl: Duration,
+    },
+    /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
+    EndReleased(Host),
+    /// Ends a node's session early, because the node sent a leave message. Its attempts are taken back. Tasks whose
+    /// attempt certainly never started are granted again, even if they may run only once.
+    EndNode {
+        /// The session.
+        session: SessionId,
+        /// The attempts that may have started on the node.
+        begun: Begun,
+    },
+    /// Grants an attempt to a worker. Changes nothing unless the task is pending, this is its next attempt and the
+    /// worker's session exists. A task that was passed over lines up instead if its permits are in use.
+    Assign {
+        /// The task and the number of the attempt.
+        attempt: Attempt,
+        /// The worker's session.
+        session: SessionId,
+    },
+    /// Takes an attempt back. The task is pending again, or ends as `Lost` if it may run only once and may have started.
+    ///
+    /// Changes nothing unless the attempt holds this fence. Evidence of death is not enough to take back an at-most-once task (F8).
+    Release {
+        /// The task.
+        task: TaskId,
+        /// The fence of the grant that is taken back.
+        fence: Fence,
+        /// The reason.
+        cause: ReleaseCause,
+    },
+    /// Reports the outcome of an attempt. It is judged only by task and fence (F13).
+    Finish {
+        /// The task.
+        task: TaskId,
+        /// The fence of the grant under which the attempt ran.
+        fence: Fence,
+        /// The outcome.
+        outcome: Outcome,
+    },
+    /// Grants the first attempt of a task whose submission is in the same log entry, so that the master does not know its id yet.
+    ///
+    /// Changes nothing unless that submission created the task, the task waits for its first attempt and the worker's
+    /// session exists (D8).
+    AssignSubmitted {
+        /// The submission and the position of the task in it.
+        ticket: Ticket,
+        /// The worker's session.
+        session: SessionId,
+    },
+    /// Records that a stopping attempt no longer runs, as its worker has confirmed. Since [`Version::V4`].
+    Stopped {
+        /// The task.
+        task: TaskId,
+        /// The fence of the attempt.
+        fence: Fence,
+    },
+    /// Opens the session of an outside worker, or changes and renews it. Changes nothing if the worker has moved again,
+    /// or if it has moved and its session has ended. Since [`Version::V4`].
+    OpenOutside {
+        /// The worker.
+        worker: NodeId,
+        /// The number of its moves to another node.
+        moves: Incarnation,
+        /// Its name, slots, task kinds and labels.
+        offer: Box<WorkerOffer>,
+        /// Time to live of the session without a renewal.
+        ttl: Duration,
+        /// Its node and its process.
+        outside: Box<Outside>,
+    },
+    /// Like `Assign`, and names the GPUs of the attempt. Since [`Version::V9`].
+    AssignGpus {
+        /// The task and the number of the attempt.
+        attempt: Attempt,
+        /// The worker's session.
+        session: SessionId,
+        /// The GPUs.
+        gpus: super::GpuSet,
+    },
+    /// Leaves the permits of a task to others, because no worker has room for it (M15). Since [`Version::V9`].
+    PassOver {
+        /// The task.
+        task: TaskId,
+    },
+}
+
+numbered_in_old_form! {
+    /// The offer of a node or of an outside worker to the master. It is encoded as the public [`Offer`].
+    ///
+    /// A new fact is one more numbered field, of at most 128 bytes when encoded.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[serde(into = "Offer", from = "Offer")]
+    pub struct WorkerOffer {
+        /// The worker's display name.
+        pub label: String,
+        /// The number of attempts that may run at the same time.
+        pub slots: u32,
+        /// The task kinds for which the worker has handlers.
+        pub kinds: BTreeSet<String>,
+        /// Labels of the worker, which tasks can require.
+        pub labels: BTreeMap<String, String>,
+        /// The build of its node, if the node announces it.
+        pub build: Option<Build>,
+        /// A kind that fails here. The master records it, so that every node can show it.
+        pub failing: Option<Box<Failing>>,
+        /// The kinds that belong to a [share](crate::compat::shares::Share), each with the number and the slots of that share.
+        pub shares: BTreeMap<String, (u32, u32)>,
+        /// The amounts that its attempts may take together.
+        pub resources: Resources,
+        /// The amounts of its attempts that wait for other tasks. Their processors are lent (M5).
+        pub held_by_parents: Resources,
+    } and {
+        /// True if the node must get no vote.
+        1 => pub never_votes: bool,
+        /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
+        2 => pub zone_label: Option<Box<str>>,
+        /// The bounds on its tasks while parents wait there. They count from cluster version 8 on.
+        8 => pub nesting: Option<super::Nesting>,
+        /// The number of attempts that may wait at its node for a slot (D43).
+        9 => pub prefetch: u32,
+        /// The bounds on further parents, while waiting ones keep resources there.
+        14 => pub keeper_room: Option<super::KeeperRoom>,
+        /// Its GPUs, if grants may name them.
+        40 => pub gpus: Option<Box<super::GpuOffer>>,
+        /// The tasks and the GPUs to which `failing` is confined. The master records it from cluster version 9 on.
+        41 => pub failing_scope: Option<Box<FailingScope>>,
+    }
+}
+
+impl WorkerOffer {
+    /// Returns the resources that are left while attempts hold these.
+    #[must_use]
+    pub fn free_beside(&self, used: &Resources) -> Resources {
+        let mut free = self.resources.clone();
+        free.cpus = free.cpus.saturating_add(self.held_by_parents.cpus);
+        free -= used;
+        free
+    }
+
+    /// Returns the resources that become free even if no waiting parent ends.
+    #[must_use]
+    pub fn attainable(&self) -> Resources {
+        self.free_beside(&self.held_by_parents)
+    }
+
+    /// Returns a sentence that names the work and the place of [`Self::failing`].
+    #[must_use]
+    pub fn failing_in_words(&self) -> Option<String> {
+        let Failing { kind, why, .. } = self.failing.as_deref()?;
+        let FailingScope { job, name, gpus } = self.failing_scope.as_deref().cloned().unwrap_or_default();
+        let work = match job {
+            Some(_) => format!("job `{name}`"),
+            None if name.is_empty() => format!("kind `{kind}`"),
+            None => format!("kind `{kind}` and tenant `{name}`"),
+        };
+        let gpus: Vec<_> = self.gpus.iter().flat_map(|offer| gpus.positions().map(|it| offer.name(it))).collect();
+        let worker = if self.label.is_empty() { "this node" } else { self.label.as_str() };
+        let place = if gpus.is_empty() { worker.to_owned() } else { format!("{} of {worker}", gpus.join(", ")) };
+        let colon = if why.is_empty() { "" } else { ": " };
+        Some(format!("tasks of {work} fail on {place} and succeed elsewhere{colon}{why}"))
+    }
+
+    /// Returns true if these amounts become free only after waiting parents have ended.
+    pub fn needs_parents_to_end(&self, asked: &Resources) -> bool {
+        !self.held_by_parents.is_empty() && !self.attainable().covers(asked)
+    }
+}
+
+/// A task kind that fails on one node and succeeds on others.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Failing {
+    /// The kind of task.
+    pub kind: String,
+    /// The time of the first failure since the last success.
+    pub since: ClusterTime,
+    /// The message of one failure. It may be cut.
+    pub why: String,
+}
+
+/// The part of a kind and of a worker that a [`Failing`] concerns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FailingScope {
+    /// The job of the tasks.
+    pub job: Option<JobId>,
+    /// The name of that job, or else of their tenant. It may be cut.
+    pub name: String,
+    /// The GPUs. Empty for the whole worker.
+    pub gpus: super::GpuSet,
+}
+
+/// The attempts that may have started on a node that leaves. Its other attempts have not started and never will.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Begun {
+    /// All attempts up to this fence may have started. The node cannot say more precisely.
+    pub through: Fence,
+    /// Further attempts that may have started.
+    pub fences: Vec<Fence>,
+}
+
+impl Begun {
+    /// Returns the approximate size in the log, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.fences.len() * 10
+    }
+
+    /// Shortens a list of more than [`MAX_BEGUN`] fences to its greatest one, as a bound. The result contains at least
+    /// the same attempts.
+    #[must_use]
+    pub fn bounded(self) -> Self {
+        if self.fences.len() <= MAX_BEGUN {
+            return self;
+        }
+        let through = self.fences.iter().copied().fold(self.through, Ord::max);
+        Self { through, fences: Vec::new() }
+    }
+
+    /// Returns true if the attempt with this fence may have started.
+    #[must_use]
+    pub fn contains(&self, fence: Fence) -> bool {
+        fence <= self.through || self.fences.contains(&fence) || is_on(Bug::GoodbyeLosesAll)
+    }
+}
+
+/// The reason why a client's session ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ClientEnd {
+    /// The client closed it.
+    Closed,
+    /// Another client or an operator ended it.
+    Killed,
+    /// It was not renewed in time.
+    Expired,
+    /// Its process is certainly dead: a newer process of the same node exists.
+    Proven,
+    /// Its process is probably dead, and the session accepts evidence instead of proof.
+    Evidence,
+}

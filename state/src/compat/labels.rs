@@ -1,0 +1,273 @@
+//! The forms in which cluster version 3 and its clients write facts about a task into labels, once keys and keys.
+//!
+//! Version 4 has typed places for them ([`Options`], `reports`), and fills these from the forms that it still gets.
+//!
+//! | fact | place | form |
+//! |---|---|---|
+//! | tenant | label | `tenure.tenant` |
+//! | trace | label | `tenure.trace` |
+//! | session that the task ends with | once key | `while-s42-RANDOM` |
+//! | dead task that it replays | once key | `KIND/replay/t42` |
+//! | progress | key | `tenure.progress/t42` |
+//! | checkpoint | key | `tenure.checkpoints/t42` |
+//!
+//! Two more forms last until version 7: the once key `schedule/NAME/DATE` names the schedule, and the key
+//! `tenure/output/t42` has the output before a cancellation.
+//!
+//! # Invariants
+//!
+//! * Only this module parses these forms. They are stored, and other releases read them, so they never change.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::bounds::MAX_LABELS;
+use crate::tasks::definition::once_keys::{OVERLAP, REPLAY, SCHEDULE};
+use crate::types::{SessionId, TaskId};
+use crate::version::Version;
+use crate::{LiveTask, Options, PackedOptions, TaskDefinition, TaskLimits, TaskPlan, TaskSpec, TaskView, WorkerOffer};
+
+impl TaskSpec {
+    /// The name of the label that stores the tenant, because the encoding of this type never changes.
+    pub const TENANT: &str = "tenure.tenant";
+
+    /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
+    pub const TRACE: &str = "tenure.trace";
+
+    /// Returns the tenant of the task, if it has one. At equal priority, the tenant that holds least goes first.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
+    }
+
+    /// Sets the tenant of the task. An empty text removes it.
+    pub fn set_tenant(&mut self, tenant: impl Into<String>) {
+        let tenant = tenant.into();
+        if tenant.is_empty() {
+            self.needs.remove(Self::TENANT);
+        } else {
+            self.needs.insert(Self::TENANT.to_owned(), tenant);
+        }
+    }
+
+    /// Returns true if a label stores the tenant or the trace.
+    pub(crate) fn has_encoded_labels(&self) -> bool {
+        self.needs.contains_key(Self::TENANT) || self.needs.contains_key(Self::TRACE)
+    }
+}
+
+impl TaskDefinition {
+    /// Wraps the task of an old command or record, whose labels must stay as they are.
+    pub fn verbatim(spec: TaskSpec) -> Self {
+        Self { spec, plan: TaskPlan::default(), options: Options::new() }
+    }
+
+    /// Returns the definition of a recorded task. An old run of a schedule by hand names it only in `one_per`.
+    pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
+        let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
+        let by_hand = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
+        options.schedule = options.schedule.or_else(|| by_hand?.strip_suffix(OVERLAP).map(str::to_owned));
+        Self { spec, plan: TaskPlan { limits, ..TaskPlan::default() }, options }.lifted()
+    }
+
+    /// Moves the facts from the labels to the options.
+    pub(crate) fn lifted(mut self) -> Self {
+        let tenant = self.spec.needs.remove(TaskSpec::TENANT).filter(|tenant| !tenant.is_empty());
+        self.options.tenant = self.options.tenant.or(tenant);
+        self.options.trace = self.options.trace.or(self.spec.needs.remove(TaskSpec::TRACE));
+        self
+    }
+}
+
+impl TaskView {
+    /// Returns the dead task that this one replays.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replayed_task(&self) -> Option<TaskId> {
+        replayed_task(&self.kind, self.once_key.as_deref())
+    }
+}
+
+/// Returns the options that the labels and the once key of a task contain.
+fn options_in(task: &TaskSpec) -> Options {
+    let key = task.once_key.as_deref();
+    Options {
+        tenant: task.tenant().map(str::to_owned),
+        trace: task.needs.get(TaskSpec::TRACE).cloned(),
+        attached_to: key.and_then(attached_to),
+        replay_of: replayed_task(&task.kind, key),
+        ..Options::new()
+    }
+}
+
+/// Returns a task as this version records it. The once key stays, because it also keeps the task from being repeated.
+pub(crate) fn recorded<'a>(
+    task: &'a TaskSpec,
+    given: Option<&PackedOptions>,
+    version: Version,
+) -> (Cow<'a, TaskSpec>, PackedOptions) {
+    if version < Version::V4 {
+        return (Cow::Borrowed(task), PackedOptions::default());
+    }
+    let given = given.cloned().unwrap_or_default();
+    if task.once_key.is_none() && !task.has_encoded_labels() {
+        return (Cow::Borrowed(task), given);
+    }
+    let options = given.or(options_in(task).into());
+    if task.has_encoded_labels() {
+        return (Cow::Owned(TaskDefinition::from(task.clone()).spec), options);
+    }
+    (Cow::Borrowed(task), options)
+}
+
+/// Returns the options that go to a worker with a grant. A record of version 3 has them in labels, which a grant lacks.
+pub fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
+    if task.spec.has_encoded_labels() && worker.speaks() >= Version::V8 {
+        task.options.clone().or(options_in(&task.spec).into())
+    } else {
+        task.options.clone()
+    }
+}
+
+/// Moves options to the labels of a task. Returns false if there is one that neither labels nor its once key hold.
+pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
+    if let Some(tenant) = options.tenant.take() {
+        task.set_tenant(tenant);
+    }
+    if let Some(trace) = options.trace.take().filter(|_| task.needs.len() < MAX_LABELS) {
+        task.needs.insert(TaskSpec::TRACE.to_owned(), trace);
+    }
+    let implied = options_in(task);
+    options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
+    options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
+    options.essential() == Options::new()
+}
+
+/// Splits the labels of a task into those that a worker must have and the tenant, which may be empty.
+pub(crate) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<String, String>, String) {
+    labels.remove(TaskSpec::TRACE);
+    let tenant = labels.remove(TaskSpec::TENANT).unwrap_or_default();
+    (labels, tenant)
+}
+
+/// Returns the once key of a task that is attached to a session, such as `s42`. The caller may append any text.
+#[must_use]
+pub fn attached_key(session: &str, random: u128) -> String {
+    format!("{ATTACHED}{session}-{random:032x}")
+}
+
+/// Returns the session that a task with this once key is attached to, if there is one. Such a key is [`ATTACHED`], the
+/// session, and a random number of 32 hexadecimal digits. So different clients never use the same one.
+#[must_use]
+pub fn attached_to(once_key: &str) -> Option<SessionId> {
+    let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
+    let is_ours = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
+    session.parse().ok().filter(|_| is_ours).map(SessionId)
+}
+
+/// Returns the dead task that a task with this kind and once key replays. `None` if it is no replay.
+#[must_use]
+pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
+    let number = once_key?.strip_prefix(kind)?.strip_prefix(REPLAY)?.strip_prefix('t')?;
+    number.parse().ok().map(TaskId)
+}
+
+/// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
+#[must_use]
+pub fn schedule_of(once_key: &str) -> Option<&str> {
+    let (name, date) = once_key.strip_prefix(SCHEDULE)?.rsplit_once('/')?;
+    date.parse::<u64>().is_ok().then_some(name)
+}
+
+/// Returns the key that holds the progress of a task.
+#[must_use]
+pub fn progress_key(task: TaskId) -> String {
+    format!("{PROGRESS}{task}")
+}
+
+/// Returns the task whose progress a key holds. `None` for any other key.
+#[must_use]
+pub fn task_of_progress(key: &str) -> Option<TaskId> {
+    key.strip_prefix(PROGRESS)?.strip_prefix('t')?.parse().ok().map(TaskId)
+}
+
+/// Returns the key that holds the checkpoint of a task.
+#[must_use]
+pub fn checkpoint_key(task: TaskId) -> String {
+    format!("{CHECKPOINTS}{task}")
+}
+
+/// Returns the task whose checkpoint a key holds. `None` for any other key.
+pub(crate) fn task_of_checkpoint(key: &str) -> Option<TaskId> {
+    let task = TaskId(key.strip_prefix(CHECKPOINTS)?.strip_prefix('t')?.parse().ok()?);
+    (checkpoint_key(task) == key).then_some(task)
+}
+
+/// Returns the key that holds the output of a cancelled task.
+#[must_use]
+pub fn output_key(task: TaskId) -> String {
+    format!("{OUTPUTS}{task}")
+}
+
+/// The beginning of the once keys of tasks that end with the session of their client.
+pub const ATTACHED: &str = "while-";
+
+/// The folder of the keys with the progress of tasks.
+pub const PROGRESS: &str = "tenure.progress/";
+
+const CHECKPOINTS: &str = "tenure.checkpoints/";
+
+const OUTPUTS: &str = "tenure/output/";
+
+/// The folders of all keys that belong to tasks.
+pub(crate) const FOLDERS: [&str; 3] = [OUTPUTS, CHECKPOINTS, PROGRESS];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tasks::definition::once_keys::{replay_key, schedule_key};
+    use crate::types::{ClusterTime, UnixTime};
+    use crate::version::Build;
+
+    #[test]
+    fn a_detached_task_of_version_3_reaches_its_worker_without_the_session() {
+        let key = attached_key("s7", 1);
+        let mut spec = TaskSpec { once_key: Some(key.clone()), ..TaskSpec::new("a", "") };
+        spec.set_tenant("acme");
+        let task = LiveTask {
+            id: TaskId(1),
+            spec: spec.into(),
+            options: Options { is_detached: true, ..Options::new() }.into(),
+            attempts: 0,
+            not_before: ClusterTime(0),
+            assigned: None,
+            failure_history: None,
+        };
+        let build = Some(Build { speaks: Version::V8, release: "test".into() });
+        let worker = WorkerOffer { build, ..WorkerOffer::default() };
+        let options = dispatched(&task, &worker).unpack_for("a", Some(key.as_str()));
+        assert_eq!((options.tenant.as_deref(), options.attached_to), (Some("acme"), None));
+    }
+
+    #[test]
+    fn the_once_key_of_a_replay_names_the_dead_task() {
+        let key = replay_key("photos/resize", TaskId(42));
+        assert_eq!(key, "photos/resize/replay/t42");
+        assert_eq!(replayed_task("photos/resize", Some(&key)), Some(TaskId(42)));
+        for (kind, key) in [("photos", Some(&*key)), ("a", Some("a/replay/t")), ("a", Some("img-42")), ("a", None)] {
+            assert_eq!(replayed_task(kind, key), None, "{kind} {key:?}");
+        }
+    }
+
+    #[test]
+    fn keys_have_the_forms_that_other_releases_read() {
+        let task = TaskId(42);
+        let keys = [progress_key(task), checkpoint_key(task), output_key(task)];
+        assert_eq!(keys, ["tenure.progress/t42", "tenure.checkpoints/t42", "tenure/output/t42"]);
+        assert_eq!(keys.map(|key| task_of_progress(&key)), [Some(task), None, None]);
+        let (attached, scheduled) = (attached_key("s7", 0xab), schedule_key("a/nightly", UnixTime(9)));
+        assert_eq!(attached, "while-s7-000000000000000000000000000000ab");
+        assert_eq!(scheduled, "schedule/a/nightly/9");
+        assert_eq!((attached_to(&attached), schedule_of(&scheduled)), (Some(SessionId(7)), Some("a/nightly")));
+    }
+}

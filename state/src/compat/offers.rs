@@ -1,0 +1,325 @@
+//! The encoding of offers, and the public [`Offer`] and [`NodeView`], which show these facts as labels.
+//!
+//! | fact | label | value |
+//! |---|---|---|
+//! | build | `tenure.build` | `VERSION RELEASE` |
+//! | failing kind | `tenure.failing` | the time, the kind and the message, in three lines |
+//! | share | `tenure.slots KIND` | `NUMBER SLOTS` |
+//! | resource | `tenure.offers NAME` | the amount |
+//! | resource of waiting parents | `tenure.parents NAME` | the amount |
+//! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
+//!
+//! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
+//! A master of any release records all labels, so the fields are in the log when a newer master takes over.
+//!
+//! # Invariants
+//!
+//! * An [`Offer`] converts to a [`WorkerOffer`] and back without a change. A label that its field would not reproduce
+//!   stays a label, and so does a field of a later release. So all builds agree on the hash and the size of an offer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_KIND, MAX_LABELS, MAX_OFFERED, cut};
+use crate::compat::shares::Share;
+use crate::digest::{Tag, fingerprint};
+use crate::text::{from_hex, hex};
+use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
+use crate::version::{Build, Version};
+use crate::{Answer, Failing, Query, State, UnexpectedAnswer, WorkerOffer, WorkerView};
+
+/// The task kinds, slots and labels that a node offers to the master.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Offer {
+    /// The node's display name.
+    pub label: String,
+    /// The number of attempts that may run at the same time.
+    pub slots: u32,
+    /// The task kinds for which the node has handlers.
+    pub kinds: BTreeSet<String>,
+    /// Labels of the node, which tasks can require.
+    pub labels: BTreeMap<String, String>,
+}
+
+/// A node's session, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NodeView {
+    /// The node.
+    pub node: NodeId,
+    /// The node's incarnation.
+    pub incarnation: Incarnation,
+    /// Its session.
+    pub session: SessionId,
+    /// The slots, task kinds and labels that the node offers.
+    pub offer: Offer,
+    /// Time to live without a renewal.
+    pub ttl: Duration,
+    /// The number of attempts that are granted to the node.
+    pub assigned: u32,
+}
+
+impl NodeView {
+    /// Returns a 64-bit hash of the sessions and offers in a list. It does not depend on their order, on the times to
+    /// live or on the numbers of assigned attempts.
+    #[must_use]
+    pub fn sum(nodes: &[Self]) -> u64 {
+        let digests = nodes.iter().map(|it| fingerprint(Tag::Run, &(it.session, it.node, it.incarnation, &it.offer)));
+        digests.fold(0, u64::wrapping_add)
+    }
+}
+
+impl WorkerView {
+    /// Returns [`NodeView::sum`], which clients of all releases compute.
+    #[must_use]
+    pub fn sum(nodes: &[Self]) -> u64 {
+        let digests = nodes.iter().map(|Self { session, node, incarnation, offer, .. }| {
+            // These are the fields of an `Offer`, without a copy of the kinds.
+            let offer = (&offer.label, offer.slots, &offer.kinds, offer.old_labels());
+            fingerprint(Tag::Run, &(session, node, incarnation, offer))
+        });
+        digests.fold(0, u64::wrapping_add)
+    }
+}
+
+impl From<WorkerView> for NodeView {
+    fn from(WorkerView { node, incarnation, session, offer, ttl, assigned }: WorkerView) -> Self {
+        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
+    }
+}
+
+impl From<NodeView> for WorkerView {
+    fn from(NodeView { node, incarnation, session, offer, ttl, assigned }: NodeView) -> Self {
+        Self { node, incarnation, session, offer: offer.into(), ttl, assigned }
+    }
+}
+
+impl TryFrom<Answer> for Vec<NodeView> {
+    type Error = UnexpectedAnswer;
+
+    fn try_from(answer: Answer) -> Result<Self, UnexpectedAnswer> {
+        Ok(Vec::<WorkerView>::try_from(answer)?.into_iter().map(NodeView::from).collect())
+    }
+}
+
+impl WorkerOffer {
+    /// Returns the newest cluster version that the node speaks.
+    #[must_use]
+    pub fn speaks(&self) -> Version {
+        self.build.as_ref().map_or(Version::FIRST, |build| build.speaks)
+    }
+
+    /// Returns the release of the node.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        self.build.as_ref().map_or(FIRST_RELEASE, |build| build.release.as_str())
+    }
+
+    /// Returns the number of labels for which the encoding has room beside its other facts.
+    #[must_use]
+    pub fn max_labels(&self) -> usize {
+        (MAX_LABELS - 1 - self.fields().iter().count()).saturating_sub(2 * self.resources.iter().count())
+    }
+
+    /// Returns the offer as the log holds it, with a long failure cut.
+    pub fn as_stored(&self) -> Self {
+        Offer::from(self.clone()).into()
+    }
+
+    /// Returns the offer without a failing kind, and without a malformed label that one would replace.
+    pub fn without_failing(&self) -> Self {
+        let mut offer = Self { failing: None, failing_scope: None, ..self.clone() };
+        offer.labels.remove(Failing::LABEL);
+        offer
+    }
+
+    /// Returns true if the worker has a label that a task requires. Its name and all labels of its [`Offer`] count.
+    pub fn has_label(&self, name: &str, value: &String) -> bool {
+        if name.starts_with(OWN_LABELS.0) {
+            return self.old_labels().get(name) == Some(value);
+        }
+        self.labels.get(name).or_else(|| (name == "name").then_some(&self.label)) == Some(value)
+    }
+
+    /// Returns the approximate size of the offer in a message or in the log, in bytes.
+    pub fn size(&self) -> usize {
+        let kinds = self.kinds.iter().map(|kind| Self::size_of(kind));
+        let labels = self.old_labels().into_iter().map(|(name, value)| Self::size_of(&name) + Self::size_of(&value));
+        self.label.len() + kinds.chain(labels).sum::<usize>()
+    }
+
+    /// Returns the part of that size that one text takes, for example a kind.
+    pub(crate) fn size_of(text: &str) -> usize {
+        text.len() + WORD_BYTES
+    }
+
+    /// Returns the labels of its [`Offer`].
+    pub(crate) fn old_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels.clone();
+        if self.build != Build::from_labels(&labels) {
+            labels.extend(self.build.iter().map(|build| (Build::LABEL.to_owned(), build.to_label())));
+        }
+        labels.extend(self.fields().iter().map(|(number, bytes)| field_label(number, bytes)));
+        labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
+        labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
+        for (prefix, resources) in [(OFFERS, &self.resources), (PARENTS, &self.held_by_parents)] {
+            labels.extend(resources.iter().map(|(name, amount)| (format!("{prefix}{name}"), amount.to_string())));
+        }
+        labels
+    }
+}
+
+impl From<WorkerOffer> for Offer {
+    fn from(offer: WorkerOffer) -> Self {
+        Self { labels: offer.old_labels(), label: offer.label, slots: offer.slots, kinds: offer.kinds }
+    }
+}
+
+impl From<Offer> for WorkerOffer {
+    fn from(Offer { label, slots, kinds, labels }: Offer) -> Self {
+        // The state decides by the build, so every spelling of it counts.
+        let mut offer = Self { label, slots, kinds, build: Build::from_labels(&labels), ..Self::default() };
+        for (name, value) in labels {
+            if parse_field(&name, &value).is_some_and(|(number, bytes)| offer.set_field(number, &bytes)) {
+                continue;
+            }
+            if name == Failing::LABEL
+                && let Some(failing) = Failing::from_label(&value)
+            {
+                offer.failing = Some(Box::new(failing));
+            } else if let Some(kind) = name.strip_prefix(Share::LABEL)
+                && let Some(share) = parse_share(&value)
+            {
+                offer.shares.insert(kind.to_owned(), share);
+            } else if let Some((resource, amount)) = parse_amount(OFFERS, &name, &value) {
+                offer.resources.set(resource, amount);
+            } else if let Some((resource, amount)) = parse_amount(PARENTS, &name, &value) {
+                offer.held_by_parents.set(resource, amount);
+            } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
+                offer.labels.insert(name, value);
+            }
+        }
+        offer
+    }
+}
+
+impl From<Offer> for Box<WorkerOffer> {
+    fn from(offer: Offer) -> Self {
+        Self::new(offer.into())
+    }
+}
+
+impl Query {
+    /// Asks for a list of nodes that tells which version all nodes speak. It is answered at once, with one node.
+    ///
+    /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
+    /// is a query of the first version. An earlier release finds that the sum differs, and answers with all nodes.
+    pub const OLDEST_NODE: Self = Self::AwaitNodes { known: u64::MAX };
+}
+
+impl State {
+    /// Answers [`Query::OLDEST_NODE`].
+    pub(crate) fn oldest_node(&self) -> Vec<WorkerView> {
+        let nodes = || self.nodes.sessions().iter().filter(|(_, it)| it.holder.outside.is_none());
+        // No node speaks less than the cluster, so the search usually ends with the first one.
+        let oldest = nodes().find(|(_, it)| it.holder.offer.speaks() <= self.version);
+        let oldest = oldest.or_else(|| nodes().min_by_key(|(_, it)| it.holder.offer.speaks()));
+        oldest.map(|(id, session)| session.view(id, self.tasks.held_by(id))).into_iter().collect()
+    }
+
+    /// Returns the greatest total size of the offers of all nodes, in bytes.
+    pub(crate) fn most_offered(&self) -> usize {
+        if self.version >= Version::V8 { MAX_OFFERED } else { MAX_OFFERED_BEFORE_V8 }
+    }
+}
+
+impl Build {
+    /// The name of the label.
+    pub const LABEL: &str = "tenure.build";
+
+    /// Returns the value of the label.
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        format!("{} {}", self.speaks, self.release)
+    }
+
+    fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
+        let (speaks, release) = labels.get(Self::LABEL)?.split_once(' ')?;
+        Some(Self { speaks: Version(speaks.parse().ok()?), release: release.to_owned() })
+    }
+}
+
+impl Failing {
+    /// The name of the label.
+    pub const LABEL: &str = "tenure.failing";
+
+    /// Returns the value of the label, at most [`MAX_KIND`] bytes.
+    pub fn to_label(&self) -> String {
+        let line = |text: &str| text.replace('\n', " ");
+        let text = format!("{}\n{}\n{}", self.since.0, cut(&line(&self.kind), MAX_KIND / 2), line(&self.why));
+        cut(&text, MAX_KIND).to_owned()
+    }
+
+    fn from_label(label: &str) -> Option<Self> {
+        let mut parts = label.splitn(3, '\n');
+        let since = ClusterTime(parts.next()?.parse().ok()?);
+        let failing = Self { since, kind: parts.next()?.to_owned(), why: parts.next()?.to_owned() };
+        (failing.to_label() == label).then_some(failing)
+    }
+}
+
+impl Share {
+    /// The beginning of the names of the labels. The name of the kind follows.
+    pub const LABEL: &str = "tenure.slots ";
+}
+
+fn share_label((number, slots): (u32, u32)) -> String {
+    format!("{number} {slots}")
+}
+
+fn parse_share(label: &str) -> Option<(u32, u32)> {
+    let (number, slots) = label.split_once(' ')?;
+    let share = (number.parse().ok()?, slots.parse().ok()?);
+    (share_label(share) == label).then_some(share)
+}
+
+fn parse_amount<'a>(prefix: &str, name: &'a str, value: &str) -> Option<(&'a str, u64)> {
+    let (resource, amount) = (name.strip_prefix(prefix)?, value.parse::<u64>().ok()?);
+    (amount > 0 && amount.to_string() == value).then_some((resource, amount))
+}
+
+fn field_label(number: u16, bytes: &[u8]) -> (String, String) {
+    (format!("{FIELD}{number}"), hex(bytes))
+}
+
+fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
+    let number: u16 = name.strip_prefix(FIELD).filter(|_| value.len() <= MAX_KIND)?.parse().ok()?;
+    let bytes = from_hex(value)?;
+    let (same_name, same_value) = field_label(number, &bytes);
+    (same_name == name && same_value == value).then_some((number, bytes))
+}
+
+/// Returns the label under which the master searches for tasks that require this one.
+pub(crate) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
+    if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
+}
+
+/// The least of Tenure's own labels. It stands for all of them in a search, because an offer does not hold their texts.
+pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
+
+/// The value of [`MAX_OFFERED`] in earlier cluster versions.
+const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
+
+/// The beginning of the name of a label that carries a numbered field.
+const FIELD: &str = "tenure.field ";
+
+/// The beginnings of the names of the labels that carry amounts.
+const OFFERS: &str = "tenure.offers ";
+const PARENTS: &str = "tenure.parents ";
+
+/// The release that announces no build.
+const FIRST_RELEASE: &str = "0.1.0";
+
+/// Size of a text in a message in addition to its characters, in bytes.
+const WORD_BYTES: usize = 8;

@@ -1,0 +1,125 @@
+//! The three variants of a submission, and operations in the forms that an old cluster reads.
+
+use std::collections::BTreeMap;
+
+use super::labels::write_labels;
+use crate::version::Version;
+use crate::{
+    JobAction, JobSetting, Operation, Options, PolicyChoices, ScheduleOperation, StepAction, Submission,
+    TaskDefinition, TaskPlan, TaskSpec,
+};
+
+impl Operation {
+    /// Returns the operation that records these tasks, all or none, in the oldest variant that holds them.
+    #[must_use]
+    pub fn submit(definitions: Vec<TaskDefinition>) -> Self {
+        let (mut tasks, mut plans, mut packed) =
+            (Vec::with_capacity(definitions.len()), BTreeMap::new(), BTreeMap::new());
+        let no_plan = TaskPlan::default();
+        for (index, task) in (0..).zip(definitions) {
+            tasks.push(task.spec);
+            if task.plan != no_plan {
+                plans.insert(index, task.plan);
+            }
+            if !task.options.is_empty() {
+                packed.insert(index, task.options.into());
+            }
+        }
+        if packed.is_empty() {
+            without_options(tasks, plans)
+        } else {
+            Self::SubmitWith { tasks, plans, options: packed }
+        }
+    }
+
+    /// Returns the tasks that the operation submits, if it is a submission.
+    pub fn submission(&self) -> Option<Submission<'_>> {
+        match self {
+            Self::Submit(tasks) => Some(Submission { tasks, ..Submission::NONE }),
+            Self::SubmitPlanned { tasks, plans } => Some(Submission { tasks, plans, ..Submission::NONE }),
+            Self::SubmitWith { tasks, plans, options } => Some(Submission { tasks, plans, options }),
+            _ => None,
+        }
+    }
+
+    /// Returns the same request for a cluster whose version is too low for this one, if it has such a form.
+    #[must_use]
+    pub fn downgraded(mut self, version: Version) -> Option<Self> {
+        // An old cluster retains no record for replay, so the time in the spec says it all.
+        self.edit_options(|options| options.has_chosen_keep = false);
+        let old = match self {
+            _ if self.since() <= version => self,
+            Self::SubmitWith { tasks, plans, options } if version >= Version::V4 => {
+                let options = options.into_iter().map(|(index, it)| (index, it.unpack().essential().into())).collect();
+                Self::SubmitWith { tasks, plans, options }
+            }
+            Self::SubmitWith { mut tasks, plans, options } => {
+                for (index, options) in options {
+                    let mut options = options.unpack();
+                    options.trace.take_if(|_| version < Version::V3);
+                    write_labels(tasks.get_mut(index as usize)?, options).then_some(())?;
+                }
+                without_options(tasks, plans)
+            }
+            Self::AddUndo { task, fence, by } => {
+                let TaskDefinition { mut spec, plan, options } = *by;
+                let fits = write_labels(&mut spec, options) && plan == TaskPlan::default();
+                fits.then(|| Self::Undo { task, fence, by: Box::new(spec) })?
+            }
+            Self::Schedule(ScheduleOperation::Define { name, mut schedule, next }) => {
+                write_labels(&mut schedule.task.spec, std::mem::take(&mut schedule.task.options)).then_some(())?;
+                Self::Schedule(ScheduleOperation::Set { name, schedule: Box::new(schedule.old_form()?), next })
+            }
+            _ => return None,
+        };
+        (old.since() <= version).then_some(old)
+    }
+
+    /// Changes the options of each task that the operation defines.
+    fn edit_options(&mut self, edit: fn(&mut Options)) {
+        let of_task = |task: &mut TaskDefinition| edit(&mut task.options);
+        let of_setting = |setting: &mut JobSetting| {
+            if let JobSetting::OnFailure(Some(hook)) = setting {
+                of_task(&mut hook.task);
+            }
+        };
+        match self {
+            Self::SubmitWith { options, .. } => {
+                for packed in options.values_mut() {
+                    let mut options = packed.unpack();
+                    edit(&mut options);
+                    *packed = options.into();
+                }
+            }
+            Self::AddUndo { by, .. } | Self::Step { action: StepAction::Undo { by, .. }, .. } => of_task(by),
+            Self::Step { action: StepAction::Children { part, .. }, .. } => {
+                part.tasks.iter_mut().map(|task| &mut task.definition).chain(&mut part.undo).for_each(of_task);
+            }
+            Self::Schedule(
+                ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
+            ) => {
+                of_task(&mut schedule.task);
+                schedule.on_failure.iter_mut().for_each(|hook| of_task(&mut hook.task));
+            }
+            Self::Job(_, JobAction::Open(job)) => job.settings.iter_mut().for_each(of_setting),
+            Self::Job(_, JobAction::Configure(settings)) => settings.iter_mut().for_each(of_setting),
+            Self::Job(_, JobAction::Add { tasks, .. }) => {
+                tasks.iter_mut().for_each(|task| of_task(&mut task.definition))
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Options {
+    /// Returns the options without those that change nothing about the task in an old cluster.
+    pub(super) fn essential(self) -> Self {
+        // The spec has these three values.
+        let chosen = self.chosen.map(|it| PolicyChoices { retries: None, timeout: None, backoff: None, ..*it });
+        Self { trace_state: None, chosen: chosen.and_then(PolicyChoices::into_option), ..self }
+    }
+}
+
+fn without_options(tasks: Vec<TaskSpec>, plans: BTreeMap<u32, TaskPlan>) -> Operation {
+    if plans.is_empty() { Operation::Submit(tasks) } else { Operation::SubmitPlanned { tasks, plans } }
+}

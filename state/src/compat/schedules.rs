@@ -1,0 +1,122 @@
+//! Schedules from version 3 to 7: the public [`Schedule`] and [`ScheduleView`], and up to three records in a snapshot.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::labels::write_labels;
+use crate::digest::{Tag, fingerprint};
+use crate::image::Item;
+use crate::numbered::Numbered as _;
+use crate::tasks::features::schedules::{LastSkip, ScheduleRecord, Schedules, Tally};
+use crate::types::{TaskId, UnixTime};
+use crate::version::Version;
+use crate::{Schedule, ScheduleDefinition, ScheduleDetails, ScheduleRange, ScheduleView, TaskDefinition};
+
+/// The first record of a schedule in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "ScheduleRecord")]
+pub(crate) struct OldScheduleRecord {
+    schedule: Schedule,
+    next: UnixTime,
+    is_paused: bool,
+    last_tick: Option<UnixTime>,
+    last_task: Option<TaskId>,
+    skipped: u64,
+}
+
+impl ScheduleDefinition {
+    /// Converts the schedule of an old command or record, whose labels must stay as they are.
+    pub fn verbatim(schedule: &Schedule) -> Self {
+        let Schedule { timing, task, overlap, missed, limits } = schedule.clone();
+        let mut task = TaskDefinition::verbatim(task);
+        task.plan.limits = limits;
+        Self { overlap, missed, ..Self::new(timing, task) }
+    }
+
+    /// Returns the old form if it holds everything.
+    pub(super) fn old_form(&self) -> Option<Schedule> {
+        Some(self.clone().into_public()).filter(|old| Self::verbatim(old) == *self)
+    }
+
+    /// Returns the part for which the public type has fields.
+    fn into_public(self) -> Schedule {
+        let Self { timing, task: TaskDefinition { mut spec, plan, options }, overlap, missed, .. } = self;
+        write_labels(&mut spec, options);
+        Schedule { timing, task: spec, overlap, missed, limits: plan.limits }
+    }
+}
+
+impl From<Schedule> for ScheduleDefinition {
+    fn from(schedule: Schedule) -> Self {
+        let definition = Self::verbatim(&schedule);
+        Self { task: definition.task.lifted(), ..definition }
+    }
+}
+
+impl From<ScheduleView> for ScheduleDetails {
+    fn from(ScheduleView { name, schedule, is_paused, next, last_tick, last_task, skipped }: ScheduleView) -> Self {
+        Self { is_paused, last_tick, last_task, skipped, ..Self::new(name, schedule.into(), next) }
+    }
+}
+
+impl From<ScheduleDetails> for ScheduleView {
+    fn from(
+        ScheduleDetails { name, schedule, is_paused, next, last_tick, last_task, skipped, .. }: ScheduleDetails,
+    ) -> Self {
+        Self { name, schedule: schedule.into_public(), is_paused, next, last_tick, last_task, skipped }
+    }
+}
+
+impl From<OldScheduleRecord> for ScheduleRecord {
+    fn from(OldScheduleRecord { schedule, next, is_paused, last_tick, last_task, skipped }: OldScheduleRecord) -> Self {
+        Self { is_paused, last_tick, last_task, skipped, ..Self::new(ScheduleDefinition::verbatim(&schedule), next) }
+    }
+}
+
+impl ScheduleRecord {
+    /// Returns the hash of the record.
+    pub(crate) fn digest(&self, name: &str) -> u64 {
+        let Some(old) = self.old_form() else { return fingerprint(Tag::ScheduleRecord, &(name, self)) };
+        let tally = self.old_tally().map_or(0, |tally| fingerprint(Tag::Tally, &(name, tally)));
+        let last_skip = self.last_skip.map_or(0, |skip| fingerprint(Tag::LastSkip, &(name, skip)));
+        fingerprint(Tag::Schedule, &(name, old)).wrapping_add(tally).wrapping_add(last_skip)
+    }
+
+    /// Returns its records in a snapshot.
+    pub(crate) fn into_items(self: Arc<Self>, name: Arc<str>) -> Vec<Item> {
+        let Some(old) = self.old_form() else { return vec![Item::ScheduleRecord(name, self)] };
+        let tally = self.old_tally().map(|tally| Item::Tally(name.clone(), tally));
+        let last_skip = self.last_skip.map(|skip| Item::LastSkip(name.clone(), skip));
+        [Item::Schedule(name, Box::new(old))].into_iter().chain(tally).chain(last_skip).collect()
+    }
+
+    fn old_form(&self) -> Option<OldScheduleRecord> {
+        let Self { next, is_paused, last_tick, last_task, skipped, .. } = *self;
+        let schedule = self.schedule.old_form().filter(|_| self.fields_since() < Version::V8)?;
+        Some(OldScheduleRecord { schedule, next, is_paused, last_tick, last_task, skipped })
+    }
+
+    fn old_tally(&self) -> Option<Tally> {
+        (self.tally != Tally::default()).then_some(self.tally)
+    }
+}
+
+impl Schedules {
+    /// Returns the answer to the old queries.
+    pub(crate) fn views(&self, range: &ScheduleRange) -> Vec<ScheduleView> {
+        self.details(range).into_iter().map(ScheduleView::from).collect()
+    }
+
+    /// Adds a last skip from a snapshot image. Returns false if it is a duplicate or has no schedule.
+    pub(crate) fn restore_last_skip(&mut self, name: &str, skip: LastSkip) -> bool {
+        let is_new = self.records.get(name).is_some_and(|record| record.last_skip.is_none());
+        is_new && self.change(name, |record| record.last_skip = Some(skip)).is_ok()
+    }
+
+    /// Adds the tally of a schedule from a snapshot image. Returns false if it is a duplicate or has no schedule.
+    pub(crate) fn restore_tally(&mut self, name: &str, tally: Tally) -> bool {
+        let is_new = self.records.get(name).is_some_and(|record| record.tally == Tally::default());
+        is_new && self.change(name, |record| record.tally = tally).is_ok()
+    }
+}

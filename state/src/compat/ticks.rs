@@ -1,0 +1,124 @@
+//! The dates of schedules in version 3, where the node of the master reads the [`Agenda`] and proposes each tick.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use crate::mutants::{Bug, is_on};
+use crate::tasks::features::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
+use crate::types::{Revision, UnixTime};
+use crate::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOperation, Submitted, Timing};
+
+/// The next tick of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NextTick {
+    /// The name of the schedule.
+    pub name: String,
+    /// Its dates.
+    pub timing: Timing,
+    /// The effect of ticks that come late.
+    pub missed: Missed,
+    /// The date of the tick.
+    pub next: UnixTime,
+}
+
+/// The work of the node that tells the date and proposes ticks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Agenda {
+    /// True if a task waits for a date, or has one as its deadline.
+    pub has_dates: bool,
+    /// The first ticks of the schedules that are not paused, oldest first.
+    pub ticks: Vec<NextTick>,
+}
+
+impl NextTick {
+    /// Returns the proposal for the ticks that are due, if there are any. `cron` is that of [`Timing::after`]. If it finds
+    /// no next date, there is no proposal, because another node may know the time zone.
+    ///
+    /// If the clock was more than three hours ahead when the last tick was proposed, the schedule returns to the
+    /// present date. Smaller differences between the clocks of nodes repeat no tick.
+    #[must_use]
+    pub fn due(
+        &self,
+        now: UnixTime,
+        cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>,
+    ) -> Option<ScheduleOperation> {
+        let expected = self.next;
+        let tick = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
+        let after = |date| self.timing.after(date, &cron);
+        if expected > now {
+            let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
+            let is_ahead = expected > latest && after(latest)? < expected;
+            return if is_ahead { Some(tick(Vec::new(), after(now)?)) } else { None };
+        }
+        let week_ago = UnixTime(now.0.saturating_sub(WEEK_MS));
+        let mut ticks = VecDeque::from([expected]);
+        let mut next = after(self.timing.skip_to(week_ago, expected))?;
+        while next <= now {
+            if ticks.len() == MAX_TICKS {
+                ticks.pop_front();
+            }
+            ticks.push_back(next);
+            next = after(next)?;
+        }
+        let last = ticks.back().copied().filter(|last| self.missed != Missed::Skip || now.0 - last.0 <= LATE_MS);
+        let ticks = match self.missed {
+            Missed::All => ticks.into_iter().filter(|tick| *tick >= week_ago).collect(),
+            Missed::Once | Missed::Skip => last.into_iter().collect(),
+        };
+        Some(tick(ticks, next))
+    }
+}
+
+impl Schedules {
+    pub(crate) fn tick(
+        &mut self,
+        name: &str,
+        (expected, ticks, mut next): (UnixTime, &[UnixTime], UnixTime),
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Vec<Submitted>, Refused> {
+        let mut record = self.record(name)?;
+        let ticks_twice = is_on(Bug::TicksTwice);
+        if record.is_paused || (record.next != expected && !ticks_twice) {
+            return Err(Refused::Conflict { current: Revision(0) });
+        }
+        let is_ordered = ticks.is_sorted_by(|one, other| one < other);
+        if !is_ordered || ticks.len() > MAX_TICKS || ticks.iter().any(|tick| !(expected..next).contains(tick)) {
+            return Err(Refused::Invalid(format!("the ticks {ticks:?} are not between {expected} and {next}")));
+        }
+        let mut submitted = Vec::new();
+        for (place, &tick) in ticks.iter().enumerate() {
+            let overlap = match record.schedule.overlap {
+                // The earlier task is that of another missed tick, and has had no time to run.
+                Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
+                overlap => overlap,
+            };
+            match record.submit(name, tick, overlap, to) {
+                Ok(Some(task)) => submitted.push(task),
+                Ok(None) => record.skipped += 1,
+                // The cluster has become full. This tick and those after it remain due.
+                Err(_) if place > 0 => {
+                    next = tick;
+                    break;
+                }
+                Err(why) => return Err(why),
+            }
+            record.last_tick = Some(tick);
+        }
+        record.next = next;
+        self.insert(name.into(), record);
+        Ok(submitted)
+    }
+
+    /// Returns the first ticks of all schedules that are not paused.
+    pub(crate) fn next_ticks(&self) -> Vec<NextTick> {
+        let first = self.ticks.iter().take(MAX_TICKS).filter_map(|(next, name)| {
+            let ScheduleDefinition { timing, missed, .. } = &self.records.get(name)?.schedule;
+            Some(NextTick { name: name.to_string(), timing: timing.clone(), missed: *missed, next: *next })
+        });
+        first.collect()
+    }
+}
+
+/// Ticks that are later than this are not made up for in version 3, in milliseconds.
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;

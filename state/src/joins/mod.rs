@@ -1,0 +1,464 @@
+//! Join tokens, and the workers that have joined with one.
+//!
+//! A worker without the secret of the cluster buys a certificate with a token. Every node that holds the log accepts
+//! only the certificates of the workers in this list. So an operator ends a worker at once by removing it from the
+//! list.
+//!
+//! # Invariants
+//!
+//! * A token admits the first key that uses it, and no other one. The same key gets the same answer again, because the
+//!   first answer may have been lost.
+//! * A worker never gets a vote or the log (`State::execute`, `KnownNodes::picture`).
+//! * The token itself is not stored, only its hash.
+//! * If the list is full, an absent worker gives way to a new one. A worker with a session never does. A forgotten
+//!   worker is not in the list, so it needs a new token, as a removed one does.
+//! * Short-lived workers give way before those that have served for hours. The way in which a session ended does not
+//!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
+//! * A transient worker is forgotten an hour after the end of its session (F40). Its operator has declared with
+//!   `--never-vote` that the machine may disappear.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::ordset::DiffItem;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_JOIN_TOKENS, MAX_KIND, MAX_WORKERS, check_size};
+use super::calendar::Now;
+use super::compat::joins::{forgets_absent_workers, max_tokens, max_workers};
+use super::digest::{Sum, Tag, fingerprint};
+use super::expiry_dates::ExpiryDates;
+use super::image::Item;
+use crate::Refused;
+use crate::types::{ClusterTime, NodeId, UnixTime};
+use crate::version::Version;
+
+/// The SHA-256 hash of a join token, or of a client's token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct TokenHash(pub [u8; 32]);
+
+/// The public key of a worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WorkerKey(pub [u8; 32]);
+
+/// A new join token, with which one worker can join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct NewJoinToken {
+    /// The hash of the token.
+    pub hash: TokenHash,
+    /// The time after which it cannot be used any more.
+    pub ttl: Duration,
+}
+
+/// A request of a worker for a certificate. A node that holds the secret makes it for the worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Join {
+    /// The worker. Its id follows from its key.
+    pub node: NodeId,
+    /// The public key of the worker.
+    pub key: WorkerKey,
+    /// The display name of the worker.
+    pub name: String,
+    /// The join token, or `None` if the worker has joined and renews its certificate.
+    pub token: Option<TokenHash>,
+    /// The time by the wall clock of the node that issues the certificate, in seconds since 1970.
+    pub at: u64,
+}
+
+/// A worker that has joined with a token, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct JoinedWorker {
+    /// The worker.
+    pub node: NodeId,
+    /// Its display name.
+    pub name: String,
+    /// True if an operator has removed it.
+    pub is_removed: bool,
+}
+
+/// The workers whose certificates are valid, those that an operator has removed, and the tokens for new ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WorkerList {
+    /// The workers whose certificates are valid.
+    pub admitted: OrdSet<NodeId>,
+    /// The removed workers, as long as their last certificates may be valid.
+    pub removed: OrdSet<NodeId>,
+    /// The join tokens that were not used and have not expired.
+    pub tokens: OrdSet<TokenHash>,
+}
+
+impl WorkerList {
+    /// Returns true if a worker may have lost its admission since the `earlier` list. Skips the parts that both share.
+    #[must_use]
+    pub fn has_losses_since(&self, earlier: &Self) -> bool {
+        self.removed != earlier.removed
+            || earlier.admitted.diff(&self.admitted).any(|item| matches!(item, DiffItem::Remove(_)))
+    }
+}
+
+/// All join tokens and joined workers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Joins {
+    tokens: OrdMap<TokenHash, TokenRecord>,
+    dates: ExpiryDates,
+    workers: OrdMap<NodeId, WorkerRecord>,
+    deadlines: OrdSet<(ClusterTime, RecordId)>,
+    /// The same workers and tokens, for the links of this node. Shared until it changes.
+    list: Arc<WorkerList>,
+    digest: Sum,
+}
+
+/// A join token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TokenRecord {
+    until: ClusterTime,
+    used_by: Option<NodeId>,
+}
+
+/// A worker that has joined with a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct WorkerRecord {
+    key: WorkerKey,
+    name: String,
+    /// The time at which its certificate was issued, in seconds since 1970.
+    since: u64,
+    /// The time at which it is forgotten.
+    until: ClusterTime,
+    is_removed: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum RecordId {
+    Token(TokenHash),
+    Worker(NodeId),
+}
+
+impl Joins {
+    /// Records a new token. A repetition changes nothing.
+    pub(super) fn create(&mut self, token: NewJoinToken, now: Now, version: Version) -> Result<(), Refused> {
+        if self.tokens.contains_key(&token.hash) {
+            return Ok(());
+        }
+        if token.ttl < TOKEN_TTL_MIN || token.ttl > TOKEN_TTL_MAX {
+            let (least, most) = (TOKEN_TTL_MIN.as_secs(), TOKEN_TTL_MAX.as_secs() / 3600);
+            return Err(Refused::Invalid(format!("a join token is valid for {least} s to {most} h")));
+        }
+        let most = max_tokens(version);
+        if self.tokens.len() >= most {
+            return Err(Refused::Quota(format!("{most} join tokens are valid: wait until some expire")));
+        }
+        let until = now.time + token.ttl;
+        self.set_token(token.hash, TokenRecord { until, used_by: None });
+        self.dates.set(token.hash, until, now);
+        Ok(())
+    }
+
+    /// Gives a date to the tokens that were created before the cluster knew the date.
+    pub(super) fn set_dates(&mut self, now: Now) {
+        self.tokens.iter().for_each(|(hash, token)| self.dates.set(*hash, token.until, now));
+    }
+
+    /// Admits a worker with an unused token, or renews its admission. Returns the time at which its certificate begins,
+    /// in seconds since 1970.
+    pub(super) fn admit(
+        &mut self,
+        join: &Join,
+        now: Now,
+        version: Version,
+        has_session: impl Fn(NodeId) -> bool,
+    ) -> Result<u64, Refused> {
+        check_size(join.name.len(), MAX_KIND)?;
+        let Some(hash) = join.token else {
+            self.joined(join)?;
+            return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, version)));
+        };
+        let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
+        let Some(token) = self.tokens.get(&hash).copied().filter(is_valid) else {
+            return Err(Refused::Invalid("the join token has expired, or was never valid".into()));
+        };
+        match token.used_by {
+            // The worker did not get the answer to its first request.
+            Some(user) if user == join.node => self.joined(join),
+            Some(_) => Err(Refused::Invalid("another worker has used the join token".into())),
+            // The id is a short hash, so another key with the same id can be searched for.
+            None if self.workers.get(&join.node).is_some_and(|worker| worker.key != join.key) => {
+                Err(Refused::Invalid("another worker has the same id: try again with an empty data folder".into()))
+            }
+            None => {
+                self.make_room(join.node, now.time, version, has_session)?;
+                self.set_token(hash, TokenRecord { used_by: Some(join.node), ..token });
+                Ok(self.set_joined(join, now.time + WORKER_KEEP))
+            }
+        }
+    }
+
+    /// Returns the beginning of the certificate of a worker that has joined with this key.
+    fn joined(&self, join: &Join) -> Result<u64, Refused> {
+        match self.workers.get(&join.node).filter(|worker| worker.key == join.key) {
+            Some(worker) if worker.is_removed => Err(Refused::Invalid("an operator has removed this worker".into())),
+            Some(worker) => Ok(worker.since),
+            None => Err(Refused::Invalid("this worker has not joined, or was away for too long".into())),
+        }
+    }
+
+    /// Returns the time at which a worker is forgotten that renews its certificate or ends its session at `now`.
+    fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
+        let plain = now + WORKER_KEEP;
+        // The record has the extension already, or it was written long enough ago.
+        let has_served = |worker: &WorkerRecord| worker.until > plain || worker.until + LONG_SERVICE <= plain;
+        let is_extended = forgets_absent_workers(version) && self.workers.get(&node).is_some_and(has_served);
+        if is_extended { plain + EXTENSION } else { plain }
+    }
+
+    fn set_joined(&mut self, join: &Join, until: ClusterTime) -> u64 {
+        let (key, name, since) = (join.key, join.name.clone(), join.at);
+        self.set_worker(join.node, WorkerRecord { key, name, since, until, is_removed: false });
+        since
+    }
+
+    /// Forgets a worker if there is no room for another one.
+    fn make_room(
+        &mut self,
+        newcomer: NodeId,
+        now: ClusterTime,
+        version: Version,
+        has_session: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Refused> {
+        let most = max_workers(version);
+        if self.workers.len() < most || self.workers.contains_key(&newcomer) {
+            return Ok(());
+        }
+        let absent = if forgets_absent_workers(version) { self.first_absent(now, has_session) } else { None };
+        let Some(node) = absent.or_else(|| self.list.removed.get_min().copied()) else {
+            return Err(Refused::Quota(format!(
+                "{most} workers have joined with a token: remove some with `tenure node remove`"
+            )));
+        };
+        self.forget_worker(node);
+        Ok(())
+    }
+
+    /// Returns the worker without a session whose record would expire first. Spares those that were just removed.
+    /// Those that have just joined or stopped come last, because they may be about to open a session.
+    fn first_absent(&self, now: ClusterTime, has_session: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let mut absent = self
+            .deadlines
+            .iter()
+            .filter_map(|&(until, id)| {
+                let RecordId::Worker(node) = id else { return None };
+                let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
+                (!is_just_removed && !has_session(node)).then_some((until, node))
+            })
+            .peekable();
+        let first = absent.peek().copied();
+        let is_recent = |until: ClusterTime, kept: Duration| until <= now + kept && until + START_TIME > now + kept;
+        let settled = absent.find(|&(until, _)| !is_recent(until, WORKER_KEEP) && !is_recent(until, TRANSIENT_KEEP));
+        settled.or(first).map(|(_, node)| node)
+    }
+
+    /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
+    /// restarts is the last one to give way.
+    pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        self.keep_until(node, self.next_deadline(node, now, version), version);
+    }
+
+    /// Notes that the session of a transient node has ended.
+    pub(super) fn note_departure(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        self.keep_until(node, now + TRANSIENT_KEEP, version);
+    }
+
+    /// Notes that a node has opened a session. A worker that was about to be forgotten stays.
+    pub(super) fn note_return(&mut self, node: NodeId, now: ClusterTime, version: Version) {
+        if self.workers.get(&node).is_some_and(|worker| worker.until <= now + TRANSIENT_KEEP) {
+            self.keep_until(node, now + WORKER_KEEP, version);
+        }
+    }
+
+    fn keep_until(&mut self, node: NodeId, until: ClusterTime, version: Version) {
+        let worker = self.workers.get(&node).filter(|worker| !worker.is_removed && forgets_absent_workers(version));
+        if let Some(worker) = worker.cloned() {
+            self.set_worker(node, WorkerRecord { until, ..worker });
+        }
+    }
+
+    /// Ends the admission of a worker. Its record stays as long as its last certificate may be valid.
+    pub(super) fn remove(&mut self, node: NodeId, now: ClusterTime) {
+        if let Some(worker) = self.workers.get(&node).filter(|worker| !worker.is_removed).cloned() {
+            self.set_worker(node, WorkerRecord { is_removed: true, until: now + REMOVED_KEEP, ..worker });
+        }
+    }
+
+    /// Returns true if this node has joined with a token, even if it was removed since.
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.workers.contains_key(&node)
+    }
+
+    /// Returns true if an operator has removed this worker.
+    pub(super) fn is_removed(&self, node: NodeId) -> bool {
+        self.list.removed.contains(&node)
+    }
+
+    /// Returns the workers for the links. The copy is cheap.
+    pub(super) fn list(&self) -> &Arc<WorkerList> {
+        &self.list
+    }
+
+    /// Returns the workers as users see them.
+    pub(super) fn views(&self) -> Vec<JoinedWorker> {
+        let view = |(&node, worker): (&NodeId, &WorkerRecord)| JoinedWorker {
+            node,
+            name: worker.name.clone(),
+            is_removed: worker.is_removed,
+        };
+        self.workers.iter().map(view).collect()
+    }
+
+    /// Removes one expired record. Returns false if there is none.
+    pub(super) fn forget_one(&mut self, time: ClusterTime) -> bool {
+        match self.deadlines.get_min().copied() {
+            Some((until, id)) if until <= time => {
+                match id {
+                    RecordId::Token(hash) => {
+                        self.forget_token(hash);
+                        self.dates.remove(&hash);
+                    }
+                    RecordId::Worker(node) => self.forget_worker(node),
+                }
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns the earliest deadline of a record.
+    pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.deadlines.get_min().map(|(until, _)| *until)
+    }
+
+    /// Returns the hash of all records. It is zero if there are none, as in builds that know none.
+    pub fn digest(&self) -> u64 {
+        self.digest.value().wrapping_add(self.dates.digest())
+    }
+
+    /// Returns all records for a snapshot image.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        let tokens = self.tokens.into_iter().map(|(hash, token)| Item::JoinToken(hash, token));
+        let dates = self.dates.into_dates().map(|(hash, date)| Item::JoinTokenDate(hash, date));
+        tokens.chain(dates).chain(self.workers.into_iter().map(|(node, worker)| Item::Worker(node, worker)))
+    }
+
+    /// Adds the date of a token from a snapshot image. Returns false if it is a duplicate or has no token.
+    pub(super) fn restore_date(&mut self, hash: TokenHash, date: UnixTime) -> bool {
+        self.tokens.contains_key(&hash) && self.dates.insert(hash, date)
+    }
+
+    /// Adds a token from a snapshot image. Returns false if it is a duplicate, or if there are too many.
+    pub(super) fn restore_token(&mut self, hash: TokenHash, token: TokenRecord) -> bool {
+        let is_new = !self.tokens.contains_key(&hash);
+        self.set_token(hash, token);
+        is_new && self.tokens.len() <= MAX_JOIN_TOKENS
+    }
+
+    /// Adds a worker from a snapshot image. Returns false if it is invalid or a duplicate, or if there are too many.
+    pub(super) fn restore_worker(&mut self, node: NodeId, worker: WorkerRecord) -> bool {
+        let is_sound = !self.workers.contains_key(&node) && check_size(worker.name.len(), MAX_KIND).is_ok();
+        self.set_worker(node, worker);
+        is_sound && self.workers.len() <= MAX_WORKERS
+    }
+
+    fn set_token(&mut self, hash: TokenHash, token: TokenRecord) {
+        self.forget_token(hash);
+        self.digest.add(fingerprint(Tag::JoinToken, &(hash, token)));
+        self.deadlines.insert((token.until, RecordId::Token(hash)));
+        if token.used_by.is_none() {
+            Arc::make_mut(&mut self.list).tokens.insert(hash);
+        }
+        self.tokens.insert(hash, token);
+    }
+
+    fn forget_token(&mut self, hash: TokenHash) {
+        if let Some(token) = self.tokens.remove(&hash) {
+            self.digest.remove(fingerprint(Tag::JoinToken, &(hash, token)));
+            self.deadlines.remove(&(token.until, RecordId::Token(hash)));
+            Arc::make_mut(&mut self.list).tokens.remove(&hash);
+        }
+    }
+
+    fn set_worker(&mut self, node: NodeId, worker: WorkerRecord) {
+        let before = self.take_worker(node);
+        self.digest.add(fingerprint(Tag::Worker, &(node, &worker)));
+        self.deadlines.insert((worker.until, RecordId::Worker(node)));
+        // A change of the list makes the node check its links.
+        if before.is_none_or(|before| before.is_removed != worker.is_removed) {
+            let WorkerList { admitted, removed, .. } = Arc::make_mut(&mut self.list);
+            let (from, to) = if worker.is_removed { (admitted, removed) } else { (removed, admitted) };
+            from.remove(&node);
+            to.insert(node);
+        }
+        self.workers.insert(node, worker);
+    }
+
+    fn forget_worker(&mut self, node: NodeId) {
+        if self.take_worker(node).is_some() {
+            let list = Arc::make_mut(&mut self.list);
+            list.admitted.remove(&node);
+            list.removed.remove(&node);
+        }
+    }
+
+    /// Removes the record of a worker, but leaves the worker in the list for the links.
+    fn take_worker(&mut self, node: NodeId) -> Option<WorkerRecord> {
+        let worker = self.workers.remove(&node)?;
+        self.digest.remove(fingerprint(Tag::Worker, &(node, &worker)));
+        self.deadlines.remove(&(worker.until, RecordId::Worker(node)));
+        Some(worker)
+    }
+}
+
+/// The longest time for which a join token is valid. It is shorter than the time after which a certificate is renewed.
+/// So a worker that repeats its request gets a certificate that it can use.
+pub const TOKEN_TTL_MAX: Duration = Duration::from_secs(12 * 3600);
+
+/// The shortest time for which a join token is valid.
+pub const TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
+
+/// The time for which a worker may be away. After that, it needs another token.
+const WORKER_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The same time for a transient worker. Gossip lists a dead worker for as long.
+const TRANSIENT_KEEP: Duration = Duration::from_secs(3600);
+
+/// The time after which a worker does not count as short-lived: half a working day.
+const LONG_SERVICE: Duration = Duration::from_secs(4 * 3600);
+
+/// The time by which the record of such a worker outlasts those of short-lived ones: a long weekend.
+const EXTENSION: Duration = Duration::from_secs(4 * 24 * 3600);
+
+/// The time that a worker may need to open a session after it has joined, or to restart.
+const START_TIME: Duration = Duration::from_secs(600);
+
+/// The time for which a removed worker is remembered, several times as long as a certificate is valid.
+const REMOVED_KEEP: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The same time if the list is full. It lets the links of the worker close, and the worker learn of its removal.
+const REMOVED_KEEP_MIN: Duration = Duration::from_secs(600);
+
+impl Joins {
+    /// Computes hash, list and index again from the records, and compares them.
+    #[inline]
+    pub(super) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        for (hash, token) in &self.tokens {
+            assert!(fresh.restore_token(*hash, *token));
+        }
+        for (node, worker) in &self.workers {
+            assert!(fresh.restore_worker(*node, worker.clone()));
+        }
+        assert!(self.dates.clone().into_dates().all(|(hash, date)| fresh.restore_date(hash, date)));
+        assert_eq!(&fresh, self, "an index or hash of the joined workers drifted");
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,459 @@
+//! Keys and their values: metadata that the cluster stores for applications.
+//!
+//! # Invariants
+//!
+//! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
+//! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
+//! * Every change of a key that anyone may read is reported with its revision. All changes of one revision are reported together.
+//! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in
+//!   `docs/internals/rules.md`).
+
+mod hidden;
+mod paths;
+mod savepoint;
+mod steps;
+mod transaction;
+mod types;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+pub(super) use self::paths::Attributes;
+pub use self::types::*;
+
+use self::hidden::Hidden;
+use self::paths::Writing;
+use self::savepoint::Savepoint;
+use super::bounds::{
+    KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE_BYTES, MAX_PATH, TreeLimits, check_key,
+    check_life, check_size, full, page_len,
+};
+use super::clients::Clients;
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item;
+use super::prefix_quotas::{Ceilings, Charged, PrefixBytes};
+use super::rights::Rights;
+use super::{ClusterChange, Life, Permissions, Refused, Step};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, Revision, SessionId};
+use crate::version::Version;
+use crate::wire::MAX_VALUE;
+
+/// All keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Keys {
+    values: OrdMap<Arc<str>, Stored>,
+    /// The keys that each session owns.
+    owned: OrdMap<SessionId, Owned>,
+    expiries: OrdSet<(ClusterTime, Arc<str>)>,
+    hidden: Hidden,
+    /// The time in milliseconds by which the date is ahead of the cluster's clock. `None` until the tree has a root.
+    date_ahead_ms: Option<u64>,
+    bytes: u64,
+    /// The sizes of the keys under the prefixes that have a quota.
+    by_prefix: PrefixBytes,
+    digest: Sum,
+}
+
+/// Data outside the keys that a write is checked against.
+pub(super) struct WriteContext<'a> {
+    /// The time of the write.
+    pub(super) time: ClusterTime,
+    /// The greatest total size of all keys, in bytes.
+    pub(super) limit: u64,
+    pub(super) ceilings: Ceilings<'a>,
+    /// The client sessions, which can own keys.
+    pub(super) clients: &'a Clients,
+    /// The rights, for conditions of transactions.
+    pub(super) rights: &'a Rights,
+}
+
+/// A key's value, with its hash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Stored {
+    value: Value,
+    digest: u64,
+    attributes: Option<Arc<Attributes>>,
+}
+
+/// The keys of one session.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Owned {
+    keys: OrdSet<Arc<str>>,
+    /// Total length of these keys in bytes, without values. All of them are removed under one revision.
+    bytes: usize,
+}
+
+impl Keys {
+    /// Sets a key under this revision if its precondition holds. A refused write changes nothing.
+    pub(super) fn put(
+        &mut self,
+        put: &Put,
+        revision: Revision,
+        context: &WriteContext<'_>,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<(), Refused> {
+        let key = put.written_key(revision);
+        check_key(&key)?;
+        check_size(put.value.len(), MAX_VALUE)?;
+        put.ttl.map_or(Ok(()), check_life)?;
+        self.require_open(&key, Permissions::WRITE)?;
+        let old = self.get(&key);
+        // An owner or an expiry would remove the key.
+        if old.is_some() && (put.owner.is_some() || put.ttl.is_some()) {
+            self.require_open(&key, Permissions::DELETE)?;
+        }
+        expected(put.expect, old.map_or(Revision(0), |old| old.modified))?;
+        let created = old.map_or(revision, |old| old.created);
+        let expires = put.ttl.map(|ttl| context.time + ttl);
+        let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
+        let writing = &mut Writing { revision, time: context.time, changes };
+        let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
+        let attributes = self.has_tree().then(plain);
+        self.check_room(&key, weight(&key, &value, attributes.as_ref()), context)?;
+        if let Some(owner) = put.owner {
+            context.clients.require(owner)?;
+            if old.is_none_or(|old| old.owner != Some(owner))
+                && !self.may_own(owner, &key, (MAX_OWNED, MAX_OWNED_BYTES))
+            {
+                let limit = MAX_OWNED_BYTES >> 10;
+                return Err(Refused::Quota(format!("a session owns {MAX_OWNED} keys of {limit} KiB together at most")));
+            }
+        }
+        self.store(key.into(), value, attributes, writing);
+        Ok(())
+    }
+
+    /// Removes a key under this revision if its precondition holds.
+    pub(super) fn delete(
+        &mut self,
+        delete: &Delete,
+        revision: Revision,
+        context: &WriteContext<'_>,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<(), Refused> {
+        let current = self.revision_of(&delete.key);
+        if current == Revision(0) {
+            return match delete.expect {
+                Expect::Revision(wanted) if wanted != Revision(0) => Err(Refused::Conflict { current }),
+                _ => Err(Refused::NotFound),
+            };
+        }
+        self.require_open(&delete.key, Permissions::DELETE)?;
+        expected(delete.expect, current)?;
+        self.remove(&delete.key, KeyEnd::Deleted, &mut Writing { revision, time: context.time, changes });
+        Ok(())
+    }
+
+    /// Refuses a key that belongs to a session.
+    pub(super) fn require_unowned(&self, key: &str) -> Result<(), Refused> {
+        match self.get(key).and_then(|value| value.owner) {
+            Some(owner) => Err(Refused::Invalid(format!("the key {key:?} belongs to the session {owner}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes all keys of a session that has ended, under one revision.
+    pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
+        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
+        let Some(owned) = self.owned.get(&session).cloned() else { return };
+        let spared = usize::from(is_on(Bug::EphemeralOutlivesSession));
+        for key in owned.keys.iter().skip(spared) {
+            self.remove(key, KeyEnd::SessionEnded, writing);
+        }
+    }
+
+    /// Gives all keys of a session to another one, and reports nothing.
+    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId) {
+        for key in self.owned.get(&from).map(|owned| owned.keys.clone()).unwrap_or_default() {
+            let Stored { value, attributes, .. } = self.values[&key].clone();
+            self.set(key, Value { owner: Some(to), ..value }, attributes.as_deref().cloned());
+        }
+    }
+
+    /// Removes one expired key. Returns false if there is none.
+    pub(super) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
+        let Some((_, key)) = self.expiries.get_min().filter(|(expires, _)| *expires <= time).cloned() else {
+            return false;
+        };
+        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
+        self.remove(&key, KeyEnd::Expired, writing);
+        true
+    }
+
+    /// Takes over the date of the tree from a snapshot image. Returns false if it is a duplicate.
+    pub(super) fn restore_date(&mut self, ahead_ms: u64) -> bool {
+        self.date_ahead_ms.replace(ahead_ms).is_none()
+    }
+
+    /// Adds a key from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(super) fn restore(
+        &mut self,
+        key: Arc<str>,
+        (value, attributes): (Value, Option<Attributes>),
+        newest: Revision,
+        clients: &Clients,
+    ) -> bool {
+        let fits = |attributes: &Attributes| {
+            let has_valid_life = !matches!(attributes.life, Life::Idle(ttl) if ttl > MAX_IDLE);
+            self.has_tree() && key.len() <= MAX_PATH && attributes.access.size() <= MAX_ACCESS_BYTES && has_valid_life
+        };
+        let limits = TreeLimits::of(Version::NEWEST);
+        let is_sound = attributes.as_ref().map_or_else(|| check_key(&key).is_ok(), fits)
+            && value.value.len() <= limits.value
+            && value.created <= value.modified
+            && value.modified <= newest
+            && value
+                .owner
+                .is_none_or(|owner| clients.require(owner).is_ok() && self.may_own(owner, &key, limits.owned));
+        if !is_sound || self.values.contains_key(&key) {
+            return false;
+        }
+        self.set(key, value, attributes);
+        true
+    }
+
+    /// Returns all keys as records of a snapshot image.
+    pub fn into_items(self) -> impl Iterator<Item = Item> {
+        let keys = self.values.into_iter().map(|(key, stored)| match stored.attributes {
+            Some(attributes) => Item::TreeKey(key, stored.value, attributes),
+            None => Item::Key(key, stored.value),
+        });
+        self.date_ahead_ms.map(Item::TreeDate).into_iter().chain(keys)
+    }
+
+    /// Returns a key's value for a plain read.
+    pub(super) fn read(&self, key: &str) -> Result<Option<Value>, Refused> {
+        self.require_open(key, Permissions::READ).map(|()| self.get(key).cloned())
+    }
+
+    /// Returns a page of keys in their order, and true if there are more. The page contains at least one key if there is one.
+    pub(super) fn page(&self, list: &List) -> (Vec<(String, Value)>, bool) {
+        let limit = page_len(list.limit).max(1);
+        let begin = if list.after.as_str() >= list.prefix.as_str() && !list.after.is_empty() {
+            Bound::Excluded(list.after.as_str())
+        } else {
+            Bound::Included(list.prefix.as_str())
+        };
+        let rest = self.open_keys_from(begin).filter(|(key, _)| !key.is_empty());
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (key, stored) in rest.take_while(|(key, _)| key.starts_with(&list.prefix)) {
+            let mut value = stored.value.clone();
+            if list.keys_only {
+                value.value.clear();
+            }
+            bytes += key.len() + value.value.len();
+            if entries.len() == limit || (bytes > MAX_PAGE_BYTES && !entries.is_empty()) {
+                return (entries, true);
+            }
+            entries.push((key.to_string(), value));
+        }
+        (entries, false)
+    }
+
+    /// Returns the number of keys that this session owns.
+    pub(super) fn owned_by(&self, session: SessionId) -> u32 {
+        self.owned.get(&session).map_or(0, |owned| owned.keys.len() as u32)
+    }
+
+    /// Returns the keys that this session owns.
+    pub(super) fn keys_of(&self, session: SessionId) -> impl Iterator<Item = &str> {
+        self.owned.get(&session).into_iter().flat_map(|owned| owned.keys.iter().map(AsRef::as_ref))
+    }
+
+    /// Returns the number of keys that have an owner.
+    pub(super) fn owned_count(&self) -> usize {
+        self.owned.values().map(|owned| owned.keys.len()).sum()
+    }
+
+    /// Returns the number of keys, without the root of the tree.
+    pub(super) fn len(&self) -> usize {
+        self.values.len().saturating_sub(self.has_tree().into())
+    }
+
+    /// Returns the size of all keys, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the time at which the first key expires unless it is written again.
+    pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.expiries.get_min().map(|(expires, _)| *expires)
+    }
+
+    /// Returns the hash of all keys.
+    pub(super) fn digest(&self) -> u64 {
+        let date = self.date_ahead_ms.map_or(0, |ahead_ms| fingerprint(Tag::TreeDate, &ahead_ms));
+        self.digest.value().wrapping_add(date)
+    }
+
+    /// Returns a key's value, whatever its access list says. The root of the tree is no key.
+    fn get(&self, key: &str) -> Option<&Value> {
+        self.values.get(key).filter(|_| !key.is_empty()).map(|stored| &stored.value)
+    }
+
+    /// Returns a key's value, if plain reads may see it.
+    fn readable(&self, key: &str) -> Option<&Value> {
+        self.values.get(key).filter(|stored| !key.is_empty() && stored.is_open()).map(|stored| &stored.value)
+    }
+
+    /// Returns the revision of a key's last write; zero if the key does not exist.
+    fn revision_of(&self, key: &str) -> Revision {
+        self.get(key).map_or(Revision(0), |value| value.modified)
+    }
+
+    /// Returns true if a session may own one more key, within a limit for their number and for the bytes of their names.
+    fn may_own(&self, owner: SessionId, key: &str, (keys, bytes): (usize, usize)) -> bool {
+        self.owned.get(&owner).is_none_or(|owned| owned.keys.len() < keys && owned.bytes + key.len() <= bytes)
+    }
+
+    /// Refuses to give a key this size if that does not fit. A write that frees room is always possible.
+    fn check_room(&self, key: &str, bytes: u64, context: &WriteContext<'_>) -> Result<(), Refused> {
+        let freed = || self.values.get(key).map_or(0, |old| weight(key, &old.value, old.attributes.as_deref()));
+        let growth = || bytes.saturating_sub(freed());
+        context.ceilings.check(self, std::iter::once_with(|| (key, growth())))?;
+        let left = context.limit.saturating_sub(self.bytes);
+        if bytes <= left || growth() <= left { Ok(()) } else { Err(full()) }
+    }
+
+    /// Sets a key, and reports the change to plain watches and to the tree.
+    fn store(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>, writing: &mut Writing<'_>) {
+        let Some(attributes) = attributes else {
+            self.set(key.clone(), value.clone(), None);
+            let change = KeyChange { revision: writing.revision, key, what: KeyEvent::Put(value) };
+            return writing.changes.push(ClusterChange::Key(change));
+        };
+        let was_readable = self.readable(&key).is_some();
+        self.before_store(&key, &attributes.access, writing);
+        self.set(key.clone(), value, Some(attributes));
+        self.report(key, was_readable, KeyEnd::Deleted, writing);
+    }
+
+    /// Reports the present value of a key to plain watches, or its end if they could see it and no longer can.
+    fn report(&self, key: Arc<str>, was_readable: bool, why: KeyEnd, writing: &mut Writing<'_>) {
+        let what = self.readable(&key).cloned().map(KeyEvent::Put).or(was_readable.then_some(KeyEvent::Deleted(why)));
+        let change = what.map(|what| KeyChange { revision: writing.revision, key, what });
+        writing.changes.extend(change.map(ClusterChange::Key));
+    }
+
+    /// Sets a key with its indexes, size and hash, and reports nothing.
+    fn set(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>) {
+        let (owner, expires) = (value.owner, value.expires);
+        let digest = value.fingerprint(&key);
+        self.digest.add(digest);
+        self.digest.add(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(&key)));
+        let bytes = weight(&key, &value, attributes.as_ref());
+        self.bytes += bytes;
+        self.by_prefix.change(&key, |sum| *sum += bytes);
+        let stored = Stored { value, digest, attributes: attributes.map(Arc::new) };
+        self.hidden.count += usize::from(!stored.is_open());
+        match self.values.insert(key.clone(), stored) {
+            Some(earlier) => self.forget(&key, &earlier),
+            None => self.index_hidden(&key),
+        }
+        if let Some(owner) = owner {
+            let owned = self.owned.entry(owner).or_default();
+            owned.bytes += key.len();
+            owned.keys.insert(key.clone());
+        }
+        if let Some(expires) = expires {
+            self.expiries.insert((expires, key));
+        }
+    }
+
+    fn remove(&mut self, key: &str, why: KeyEnd, writing: &mut Writing<'_>) {
+        let Some((key, stored)) = self.values.remove_with_key(key) else { return };
+        self.forget(&key, &stored);
+        if self.has_tree() {
+            self.after_removal(&key, stored.access(), writing);
+        }
+        self.report(key, stored.is_open(), why, writing);
+    }
+
+    /// Removes a value that has left the map from the indexes, the size and the hash.
+    fn forget(&mut self, key: &Arc<str>, stored: &Stored) {
+        let Stored { value, digest, attributes } = stored;
+        self.hidden.count -= usize::from(!stored.is_open());
+        self.index_hidden(key);
+        self.digest.remove(*digest);
+        self.digest.remove(attributes.as_ref().map_or(0, |attributes| attributes.fingerprint(key)));
+        let bytes = weight(key, value, attributes.as_deref());
+        self.bytes -= bytes;
+        self.by_prefix.change(key, |sum| *sum -= bytes);
+        if let Some(owner) = value.owner
+            && let Some(owned) = self.owned.get_mut(&owner)
+        {
+            owned.bytes -= key.len();
+            owned.keys.remove(key);
+            if owned.keys.is_empty() {
+                self.owned.remove(&owner);
+            }
+        }
+        if let Some(expires) = value.expires {
+            self.expiries.remove(&(expires, key.clone()));
+        }
+    }
+}
+
+impl Charged for Keys {
+    fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
+        self.by_prefix = prefixes.zeroed();
+        for (key, Stored { value, attributes, .. }) in &self.values {
+            self.by_prefix.change(key, |sum| *sum += weight(key, value, attributes.as_deref()));
+        }
+    }
+
+    fn taken_by(&self, prefix: &str) -> u64 {
+        self.by_prefix.of(prefix)
+    }
+}
+
+impl Value {
+    /// Returns the value of a key that is created at this revision, without content, owner or expiry.
+    fn empty(revision: Revision) -> Self {
+        Self { value: bytes::Bytes::new(), created: revision, modified: revision, owner: None, expires: None }
+    }
+
+    fn fingerprint(&self, key: &str) -> u64 {
+        fingerprint(Tag::Key, &(key, self))
+    }
+}
+
+/// Checks a precondition against the current revision of a key. Revision zero means that the key does not exist.
+fn expected(expect: Expect, current: Revision) -> Result<(), Refused> {
+    let holds = match expect {
+        Expect::Any => true,
+        Expect::Absent => current == Revision(0),
+        Expect::Present => current != Revision(0),
+        Expect::Revision(wanted) if is_on(Bug::ComparesLoosely) && wanted != Revision(0) => current >= wanted,
+        Expect::Revision(wanted) => current == wanted,
+    };
+    if holds { Ok(()) } else { Err(Refused::Conflict { current }) }
+}
+
+fn weight(key: &str, value: &Value, attributes: Option<&Attributes>) -> u64 {
+    KEY_BYTES + (key.len() + value.value.len()) as u64 + attributes.map_or(0, Attributes::weight)
+}
+
+impl Keys {
+    /// Computes hash, size and indexes again from the values, and compares them.
+    #[inline]
+    pub(super) fn assert_coherent(&self, clients: &Clients) {
+        let mut again =
+            Self { date_ahead_ms: self.date_ahead_ms, by_prefix: self.by_prefix.zeroed(), ..Self::default() };
+        for (key, stored) in &self.values {
+            assert_eq!(stored.value.fingerprint(key), stored.digest, "the digest of {key} drifted");
+            assert!(stored.value.created <= stored.value.modified);
+            again.set(key.clone(), stored.value.clone(), stored.attributes.as_deref().cloned());
+            if let Some(attributes) = &stored.attributes {
+                assert_eq!(attributes.children as usize, self.children(key, "").count(), "the children of {key:?}");
+            }
+        }
+        assert_eq!(again, *self, "hash, size or an index of the keys drifted");
+        for owner in self.owned.keys() {
+            assert!(clients.require(*owner).is_ok(), "{owner} owns something and does not live");
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! Keys as paths of the tree: their attributes, their children, and the effects of a write on the paths above it.
+//!
+//! The root is stored under the empty key, which plain reads and writes never see.
+//!
+//! # Invariants
+//!
+//! * A key that was written after the root was created has attributes.
+//! * [`Attributes::children`] is the number of names that [`Keys::children`] returns. The state counts them with each
+//!   write, so the clients that create children of one parent do not conflict (K1 in `docs/internals/rules.md`).
+//! * A container or an idle key has an expiry only while it has no children (K3).
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Keys, Stored, Value};
+use crate::bounds::ATTRIBUTE_BYTES;
+use crate::digest::{Tag, fingerprint};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, Revision, UnixTime};
+use crate::{
+    AccessList, CONTAINER_GRACE, Caller, ClusterChange, Life, PathEvent, Permissions, Refused, Stat, TreeChange,
+    is_name, is_own, is_path, parent_of,
+};
+
+/// The facts that the tree records about a key, in addition to its [`Value`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attributes {
+    pub(super) version: u32,
+    pub(super) created_at: UnixTime,
+    pub(super) modified_at: UnixTime,
+    /// The cluster time of the last write, from which an idle key's time counts.
+    pub(super) written: ClusterTime,
+    /// True if the value is absent rather than empty.
+    pub(super) is_null: bool,
+    /// Never [`Life::Session`], because the value has the owner.
+    pub(super) life: Life,
+    pub(super) access: AccessList,
+    pub(super) access_version: u32,
+    pub(super) children: u32,
+    pub(super) children_created: u64,
+    pub(super) children_modified: Revision,
+}
+
+/// The revision and the time of a write, and the receiver of its changes.
+pub(super) struct Writing<'a> {
+    pub(super) revision: Revision,
+    pub(super) time: ClusterTime,
+    pub(super) changes: &'a mut Vec<ClusterChange>,
+}
+
+/// A child of a path.
+#[derive(Clone, Copy)]
+pub(crate) struct Child<'a> {
+    pub(crate) name: &'a str,
+    is_folder: bool,
+    /// The revision that created the key, or the first key in the folder.
+    created: Revision,
+}
+
+impl Keys {
+    /// Creates the root unless it exists, and records the date. Plain writes get their dates from it.
+    pub(crate) fn plant(&mut self, date: UnixTime, time: ClusterTime) {
+        if self.date_ahead_ms.replace(date.0.wrapping_sub(time.0)).is_none() {
+            let attributes = self.attributes_of("");
+            self.set("".into(), Value::empty(Revision(0)), Some(attributes));
+        }
+    }
+
+    /// Returns true if the root exists.
+    pub(super) fn has_tree(&self) -> bool {
+        self.date_ahead_ms.is_some()
+    }
+
+    /// Returns the history and the size of a path, if it exists.
+    pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
+        match self.values.get(key) {
+            Some(Stored { value, attributes: Some(attributes), .. }) => Some(attributes.stat(value)),
+            Some(Stored { value, .. }) => Some(self.attributes_of(key).stat(value)),
+            None => self.exists(key).then(|| self.attributes_of(key).stat(&Value::empty(Revision(0)))),
+        }
+    }
+
+    /// Returns the value of a path, or `None` if it was set to none.
+    pub(crate) fn nullable_value(&self, key: &str) -> Option<Bytes> {
+        let Some(stored) = self.values.get(key) else { return Some(Bytes::new()) };
+        stored.attributes.as_ref().is_none_or(|attributes| !attributes.is_null).then(|| stored.value.value.clone())
+    }
+
+    /// Returns the access list of a path.
+    pub(crate) fn access(&self, key: &str) -> &AccessList {
+        self.values.get(key).map_or(&OPEN, Stored::access)
+    }
+
+    /// Returns true if the changes of the children of this path are recorded.
+    pub(crate) fn counts_children(&self, key: &str) -> bool {
+        self.values.get(key).is_some_and(|stored| stored.attributes.is_some())
+    }
+
+    /// Returns the children of a path that come after a [position](Child::position). The keys below a child are skipped
+    /// with one search.
+    pub(crate) fn children<'a>(&'a self, key: &str, after: &str) -> impl Iterator<Item = Child<'a>> + use<'a> {
+        let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
+        let mut rest = match after.strip_suffix('/') {
+            Some(folder) => self.keys_from(Bound::Included(&after_folder(&prefix, folder))),
+            None => self.keys_from(Bound::Excluded(&format!("{prefix}{after}"))),
+        };
+        std::iter::from_fn(move || {
+            loop {
+                let (key, stored) = rest.next()?;
+                let below = key.strip_prefix(&prefix)?;
+                let (name, is_folder) = below.split_once('/').map_or((below, false), |(name, _)| (name, true));
+                if is_folder {
+                    rest = self.keys_from(Bound::Included(&after_folder(&prefix, name)));
+                }
+                // A key with children was returned before them.
+                if is_name(name) && !(is_folder && self.values.contains_key(&key[..prefix.len() + name.len()])) {
+                    return Some(Child { name, is_folder, created: stored.value.created });
+                }
+            }
+        })
+    }
+
+    /// Returns true if a path is a key or a folder.
+    pub(super) fn exists(&self, key: &str) -> bool {
+        key.is_empty() || self.values.contains_key(key) || self.has_keys_below(key)
+    }
+
+    pub(super) fn has_keys_below(&self, key: &str) -> bool {
+        let prefix = format!("{key}/");
+        self.keys_from(Bound::Included(&prefix)).next().is_some_and(|(next, _)| next.starts_with(&prefix))
+    }
+
+    /// Returns the attributes of a path. If it has none, they are derived from its children.
+    pub(super) fn attributes_of(&self, key: &str) -> Attributes {
+        let stored = self.values.get(key);
+        if let Some(attributes) = stored.and_then(|stored| stored.attributes.as_deref()) {
+            return attributes.clone();
+        }
+        let children_modified = stored.map_or(Revision(0), |stored| stored.value.created);
+        let mut attributes = Attributes { children_modified, ..Attributes::default() };
+        let mut next_number = 0;
+        for child in self.children(key, "") {
+            attributes.count_child(PathEvent::Created, child.created.max(attributes.children_modified));
+            next_number = number_of(child.name).map_or(0, |number| number + 1).max(next_number);
+        }
+        // The key may have had attributes before it became a folder. New children must sort after the present ones.
+        attributes.children_created = attributes.children_created.max(next_number);
+        attributes
+    }
+
+    /// Returns the attributes of a key after its value was set. The key may be new.
+    pub(super) fn rewritten(&self, key: &str, writing: &Writing<'_>) -> Attributes {
+        let date = UnixTime(writing.time.0.wrapping_add(self.date_ahead_ms.unwrap_or_default()));
+        let mut attributes = Attributes { modified_at: date, written: writing.time, ..self.attributes_of(key) };
+        if self.values.contains_key(key) || attributes.children > 0 {
+            attributes.version = attributes.version.wrapping_add(1);
+        }
+        if !self.values.contains_key(key) {
+            (attributes.created_at, attributes.children_modified) = (date, writing.revision);
+        }
+        attributes
+    }
+
+    /// Refuses a plain read or write unless the access list allows it to anyone. A write of a new key needs the
+    /// permission of the nearest path above it.
+    pub(super) fn require_open(&self, key: &str, permission: Permissions) -> Result<(), Refused> {
+        if !self.has_tree() || is_on(Bug::PlainIgnoresAccess) {
+            return Ok(());
+        }
+        let (holder, permission, verb) = match permission {
+            Permissions::READ => (key, permission, "read"),
+            Permissions::DELETE => (parent_of(key), permission, "remove"),
+            _ if self.exists(key) => (key, permission, "set"),
+            _ => (parent_of(self.topmost_missing(key)), Permissions::CREATE, "create"),
+        };
+        // A key with children would stay as a folder, which is open to anyone.
+        let would_open = permission == Permissions::DELETE && *self.access(key) != OPEN && self.has_keys_below(key);
+        let is_allowed = self.access(holder).allows(&Caller::ANYONE, permission) || (holder.is_empty() && is_own(key));
+        if is_allowed && !would_open {
+            return Ok(());
+        }
+        let holder = if would_open { key } else { holder };
+        let holder = if holder.is_empty() { "the root".to_owned() } else { format!("{holder:?}") };
+        Err(Refused::Invalid(format!("the access list of {holder} does not allow everyone to {verb} {key:?}")))
+    }
+
+    /// Reports a key that is about to be stored, with the folders that begin with it, and counts it in its parent.
+    pub(super) fn before_store(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut Writing<'_>) {
+        if self.exists(key) {
+            return writing.report(key.clone(), PathEvent::Changed, access);
+        }
+        let top = self.topmost_missing(key);
+        for (end, _) in key.match_indices('/').filter(|(end, _)| *end >= top.len()) {
+            writing.report(key[..end].into(), PathEvent::Created, &OPEN);
+        }
+        writing.report(key.clone(), PathEvent::Created, access);
+        self.count_in_parent(top, PathEvent::Created, writing);
+    }
+
+    /// Reports a key that was removed, with the folders that end with it, and counts it in its parent.
+    pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut Writing<'_>) {
+        if self.has_keys_below(key) {
+            return writing.report(key.clone(), PathEvent::Changed, access);
+        }
+        let top = self.topmost_missing(key);
+        writing.report(key.clone(), PathEvent::Deleted, access);
+        for (end, _) in key.rmatch_indices('/').filter(|(end, _)| *end >= top.len()) {
+            writing.report(key[..end].into(), PathEvent::Deleted, &OPEN);
+        }
+        self.count_in_parent(top, PathEvent::Deleted, writing);
+    }
+
+    /// Returns the highest path at or above a missing key that does not exist.
+    fn topmost_missing<'a>(&self, mut key: &'a str) -> &'a str {
+        while !self.exists(parent_of(key)) {
+            key = parent_of(key);
+        }
+        key
+    }
+
+    fn count_in_parent(&mut self, key: &str, event: PathEvent, writing: &Writing<'_>) {
+        let (parent, name) = match key.rsplit_once('/') {
+            // A key with a leading slash is in a child of the root that has no name.
+            Some(("", _)) => return,
+            Some(parts) => parts,
+            None => ("", key),
+        };
+        if !is_name(name) || !self.counts_children(parent) {
+            return;
+        }
+        let Some(Stored { value, attributes: Some(attributes), .. }) = self.values.get_mut(parent) else { return };
+        let attributes = Arc::make_mut(attributes);
+        self.digest.remove(attributes.fingerprint(parent));
+        attributes.count_child(event, writing.revision);
+        self.digest.add(attributes.fingerprint(parent));
+        let expires = attributes.expiry(value.expires, writing.time);
+        if expires != value.expires && !is_on(Bug::ExpiresWithChildren) {
+            let (value, attributes) = (Value { expires, ..value.clone() }, attributes.clone());
+            self.set(parent.into(), value, Some(attributes));
+        }
+    }
+
+    /// Returns the keys from this bound on, in their order.
+    pub(super) fn keys_from<'a>(
+        &'a self,
+        from: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Stored)> + use<'a> {
+        self.values.range::<(Bound<Arc<str>>, Bound<Arc<str>>), Arc<str>>((from.map(Arc::from), Bound::Unbounded))
+    }
+}
+
+impl Attributes {
+    /// Returns the expiry of a key with these attributes. A lasting key keeps `present`, which a plain write has set.
+    pub(super) fn expiry(&self, present: Option<ClusterTime>, now: ClusterTime) -> Option<ClusterTime> {
+        match self.life {
+            Life::Lasting | Life::Session(_) => present,
+            Life::Container | Life::Idle(_) if self.children > 0 => None,
+            Life::Container => present.or((self.children_created > 0).then(|| now + CONTAINER_GRACE)),
+            Life::Idle(ttl) => Some(self.written + ttl),
+        }
+    }
+
+    pub(super) fn stat(&self, value: &Value) -> Stat {
+        Stat {
+            created: value.created,
+            modified: value.modified,
+            children_modified: self.children_modified,
+            created_at: self.created_at,
+            modified_at: self.modified_at,
+            version: self.version,
+            access_version: self.access_version,
+            children: self.children,
+            children_created: self.children_created,
+            life: value.owner.map_or(self.life, Life::Session),
+            len: value.value.len() as u32,
+        }
+    }
+
+    pub(super) fn fingerprint(&self, key: &str) -> u64 {
+        fingerprint(Tag::Attributes, &(key, self))
+    }
+
+    pub(super) fn weight(&self) -> u64 {
+        ATTRIBUTE_BYTES + self.access.size() as u64
+    }
+
+    fn count_child(&mut self, event: PathEvent, revision: Revision) {
+        self.children_modified = revision;
+        if event == PathEvent::Created {
+            self.children = self.children.saturating_add(1);
+            self.children_created = self.children_created.saturating_add(1);
+        } else {
+            self.children = self.children.saturating_sub(1);
+            if is_on(Bug::ReusesNumbers) {
+                self.children_created = self.children.into();
+            }
+        }
+    }
+}
+
+impl Stored {
+    pub(super) fn access(&self) -> &AccessList {
+        self.attributes.as_ref().map_or(&OPEN, |attributes| &attributes.access)
+    }
+
+    /// Returns true if plain reads and watches may see the key.
+    pub(super) fn is_open(&self) -> bool {
+        self.access().allows(&Caller::ANYONE, Permissions::READ)
+    }
+}
+
+impl Writing<'_> {
+    fn report(&mut self, key: Arc<str>, event: PathEvent, access: &AccessList) {
+        if is_path(&key) {
+            self.changes.push(ClusterChange::Tree(TreeChange::Path { key, event, access: access.clone() }));
+        }
+    }
+}
+
+impl Child<'_> {
+    /// Returns the text after which a listing continues. A folder is listed where its keys are.
+    pub(crate) fn position(self) -> String {
+        format!("{}{}", self.name, if self.is_folder { "/" } else { "" })
+    }
+}
+
+/// Returns the number at the end of a name, if it has ten digits. A large one is rather a date.
+fn number_of(name: &str) -> Option<u64> {
+    name.get(name.len().checked_sub(10)?..).filter(|digits| digits.starts_with('0'))?.parse().ok()
+}
+
+/// Returns the first text that sorts after all keys in a folder. `0` is the character after the slash.
+fn after_folder(prefix: &str, name: &str) -> String {
+    format!("{prefix}{name}0")
+}
+
+static OPEN: AccessList = AccessList::OPEN;

@@ -1,0 +1,46 @@
+//! Savepoints: several writes change the keys in place, and are undone if a later one is refused.
+//!
+//! A copy of all keys is cheap, but the first write to it then copies each node on its way through the map. That costs
+//! several times as much as the write itself.
+//!
+//! # Invariants
+//!
+//! * A write changes only its own key and, in a tree, the paths above it.
+
+use std::sync::Arc;
+
+use super::{Keys, Stored};
+use crate::parent_of;
+
+/// The records from before some writes, oldest first. `None` stands for a key that did not exist.
+#[derive(Debug, Default)]
+pub(super) struct Savepoint(Vec<(Arc<str>, Option<Stored>)>);
+
+impl Keys {
+    /// Adds to a savepoint all that a write of this key may change.
+    pub(super) fn save(&self, mut key: &str, savepoint: &mut Savepoint) {
+        savepoint.0.push(self.saved(key));
+        while self.has_tree() && !key.is_empty() {
+            key = parent_of(key);
+            savepoint.0.push(self.saved(key));
+        }
+    }
+
+    /// Undoes the writes to all that was saved. The caller drops the changes that they have reported.
+    pub(super) fn roll_back(&mut self, savepoint: Savepoint) {
+        for (key, earlier) in savepoint.0.into_iter().rev() {
+            if let Some(Stored { value, attributes, .. }) = earlier {
+                self.set(key, value, attributes.map(Arc::unwrap_or_clone));
+            } else if let Some(added) = self.values.remove(&key) {
+                self.forget(&key, &added);
+            }
+        }
+    }
+
+    fn saved(&self, key: &str) -> (Arc<str>, Option<Stored>) {
+        match self.values.get_key_value(key) {
+            Some((key, stored)) => (key.clone(), Some(stored.clone())),
+            None => (key.into(), None),
+        }
+    }
+}

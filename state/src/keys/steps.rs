@@ -1,0 +1,287 @@
+//! Transactions of the tree, and imports.
+//!
+//! A step makes all its checks before it changes anything, in the order in which ZooKeeper makes them. So only a
+//! transaction with several steps needs a copy of the keys.
+//!
+//! # Invariants
+//!
+//! * A transaction is executed completely under one revision, or changes nothing (K2 in `docs/internals/rules.md`).
+//! * A plain watch sees one change of a key per revision, also if a transaction writes the key several times.
+//! * A step never makes a folder disappear: it turns the parent into a key first.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::paths::{Attributes, Writing};
+use super::{KeyChange, KeyEnd, KeyEvent, Keys, Value, WriteContext, weight};
+use crate::bounds::{MAX_ACCESS_BYTES, MAX_IDLE, MAX_PATH, TreeLimits};
+use crate::mutants::{Bug, is_on};
+use crate::types::Revision;
+use crate::{
+    AccessList, Caller, ClusterChange, ImportedKey, Life, Permissions, Refused, Stat, Step, Stepped, TreeFault,
+    TreeResult, TreeStep, is_path, parent_of,
+};
+
+/// One transaction at work.
+struct Draft<'a, 'b> {
+    keys: &'a mut Keys,
+    caller: &'a Caller,
+    context: &'a WriteContext<'a>,
+    limits: TreeLimits,
+    writing: Writing<'b>,
+}
+
+impl Keys {
+    /// Executes all steps, or changes nothing.
+    pub(crate) fn transact_tree(
+        &mut self,
+        steps: &[TreeStep],
+        caller: &Caller,
+        (context, limits): (&WriteContext<'_>, TreeLimits),
+        step: &mut Step<'_>,
+    ) -> TreeResult {
+        let before = (steps.len() > 1 && !is_on(Bug::KeepsHalfATransaction)).then(|| self.clone());
+        let (revision, mut changes) = (step.upcoming(), Vec::new());
+        let writing = Writing { revision, time: context.time, changes: &mut changes };
+        let mut draft = Draft { keys: self, caller, context, limits, writing };
+        let perform = |(step, what)| draft.perform(what).map_err(|why| TreeResult::Refused { step, why });
+        let results = match (0..).zip(steps).map(perform).collect() {
+            Ok(results) => results,
+            Err(refused) => {
+                if let Some(before) = before {
+                    *self = before;
+                }
+                return refused;
+            }
+        };
+        if let Some(before) = before {
+            before.keep_last_changes(&mut changes);
+        }
+        if steps.iter().any(|step| !matches!(step, TreeStep::Check { .. })) {
+            step.grant();
+        }
+        step.changes.append(&mut changes);
+        TreeResult::Done(results)
+    }
+
+    /// Stores all keys under this revision, or changes nothing.
+    pub(crate) fn import(
+        &mut self,
+        imported: &[ImportedKey],
+        revision: Revision,
+        (context, limits): (&WriteContext<'_>, TreeLimits),
+        all_changes: &mut Vec<ClusterChange>,
+    ) -> Result<(), Refused> {
+        let (mut keys, mut changes) = (self.clone(), Vec::new());
+        let writing = Writing { revision, time: context.time, changes: &mut changes };
+        let mut draft = Draft { keys: &mut keys, caller: &Caller::ADMIN, context, limits, writing };
+        for one in imported {
+            draft.import(one).map_err(|why| {
+                let message = format!("cannot import {:?}: {why}", one.key);
+                if why == TreeFault::Full { Refused::Quota(message) } else { Refused::Invalid(message) }
+            })?;
+        }
+        self.keep_last_changes(&mut changes);
+        *self = keys;
+        all_changes.append(&mut changes);
+        Ok(())
+    }
+
+    /// Leaves only the last change of each key, and none of a key that came and went. `self` are the keys before.
+    fn keep_last_changes(&self, changes: &mut Vec<ClusterChange>) {
+        let mut seen = BTreeSet::new();
+        changes.reverse();
+        changes.retain(|change| {
+            let ClusterChange::Key(KeyChange { key, what, .. }) = change else { return true };
+            seen.insert(key.clone()) && (matches!(what, KeyEvent::Put(_)) || self.readable(key).is_some())
+        });
+        changes.reverse();
+    }
+}
+
+impl Draft<'_, '_> {
+    fn perform(&mut self, step: &TreeStep) -> Result<Stepped, TreeFault> {
+        match step {
+            TreeStep::Create { key, value, access, life, is_numbered } => {
+                let key = self.check_new(key, *is_numbered)?;
+                self.create(key, value.as_ref(), access, *life)
+            }
+            TreeStep::Set { key, value, version } => {
+                let stat = self.find(key, Permissions::WRITE)?;
+                expect(*version, stat.version)?;
+                self.set(key, value.as_ref())
+            }
+            TreeStep::SetAccess { key, access, version } => {
+                let stat = self.find(key, Permissions::ADMIN)?;
+                expect(*version, stat.access_version)?;
+                self.set_access(key, access)
+            }
+            TreeStep::Delete { key, version } => self.delete(key, *version),
+            TreeStep::Check { key, version } => {
+                expect(*version, self.find(key, Permissions::READ)?.version).map(|()| Stepped::Passed)
+            }
+        }
+    }
+
+    /// Returns the versions and the life of a path that exists, if the caller has this permission there.
+    fn find(&self, key: &str, permission: Permissions) -> Result<Stat, TreeFault> {
+        require(is_path(key), TreeFault::Invalid)?;
+        let stat = self.glance(key)?;
+        require(self.keys.access(key).allows(self.caller, permission), TreeFault::Forbidden)?;
+        Ok(stat)
+    }
+
+    /// Returns the versions and the life of a path. The children of a folder are not counted, because that visits all.
+    fn glance(&self, key: &str) -> Result<Stat, TreeFault> {
+        let Some(stored) = self.keys.values.get(key) else {
+            return require(self.keys.exists(key), TreeFault::Missing).map(|()| Stat::default());
+        };
+        Ok(stored.attributes.as_deref().unwrap_or(&Attributes::default()).stat(&stored.value))
+    }
+
+    /// Checks that the caller may create a key here. Returns the key with its number.
+    fn check_new(&self, key: &str, is_numbered: bool) -> Result<String, TreeFault> {
+        let parent = self.find(parent_of(key), Permissions::CREATE)?;
+        let number = || self.keys.attributes_of(parent_of(key)).children_created;
+        let key = if is_numbered { format!("{key}{:010}", number()) } else { key.to_owned() };
+        require(is_path(&key), TreeFault::Invalid)?;
+        require(!self.keys.exists(&key), TreeFault::Exists)?;
+        require(!matches!(parent.life, Life::Session(_)), TreeFault::OwnedParent)?;
+        Ok(key)
+    }
+
+    fn create(
+        &mut self,
+        key: String,
+        bytes: Option<&Bytes>,
+        access: &AccessList,
+        life: Life,
+    ) -> Result<Stepped, TreeFault> {
+        let attributes = Attributes { access: access.clone(), ..self.keys.rewritten(&key, &self.writing) };
+        let (value, attributes) = self.with_life(&key, Value::empty(self.writing.revision), attributes, life)?;
+        let (value, attributes) = self.with_bytes(&key, value, attributes, bytes)?;
+        self.adopt(parent_of(&key));
+        let stat = self.store(&key, value, attributes);
+        Ok(Stepped::Created(key, stat))
+    }
+
+    fn set(&mut self, key: &str, bytes: Option<&Bytes>) -> Result<Stepped, TreeFault> {
+        let value = Value { modified: self.writing.revision, ..self.value_of(key) };
+        let (value, attributes) = self.with_bytes(key, value, self.keys.rewritten(key, &self.writing), bytes)?;
+        Ok(Stepped::Changed(self.store(key, value, attributes)))
+    }
+
+    fn set_access(&mut self, key: &str, access: &AccessList) -> Result<Stepped, TreeFault> {
+        let mut attributes = Attributes { access: access.clone(), ..self.keys.attributes_of(key) };
+        attributes.access_version = attributes.access_version.wrapping_add(1);
+        let value = self.value_of(key);
+        self.check_room(key, &value, &attributes)?;
+        let stat = attributes.stat(&value);
+        // The value has not changed. Plain watches learn of it only if the key appears or disappears for them.
+        let was_readable = self.keys.readable(key).is_some();
+        self.keys.set(key.into(), value, Some(attributes));
+        if was_readable != self.keys.readable(key).is_some() {
+            self.keys.report(key.into(), was_readable, KeyEnd::Deleted, &mut self.writing);
+        }
+        Ok(Stepped::Changed(stat))
+    }
+
+    fn delete(&mut self, key: &str, version: Option<u32>) -> Result<Stepped, TreeFault> {
+        require(!key.is_empty() && is_path(key), TreeFault::Invalid)?;
+        self.find(parent_of(key), Permissions::DELETE)?;
+        expect(version, self.glance(key)?.version)?;
+        require(!self.keys.has_keys_below(key), TreeFault::NotEmpty)?;
+        self.adopt(parent_of(key));
+        self.keys.remove(key, KeyEnd::Deleted, &mut self.writing);
+        Ok(Stepped::Passed)
+    }
+
+    fn import(&mut self, ImportedKey { key, value: bytes, access, stat }: &ImportedKey) -> Result<(), TreeFault> {
+        require(is_path(key) && (stat.life == Life::Lasting || !key.is_empty()), TreeFault::Invalid)?;
+        let present = self.keys.rewritten(key, &self.writing);
+        let attributes = Attributes {
+            version: stat.version,
+            created_at: stat.created_at,
+            modified_at: stat.modified_at,
+            access: access.clone(),
+            access_version: stat.access_version,
+            children_created: stat.children_created.max(present.children_created),
+            ..present
+        };
+        let value = Value { created: self.value_of(key).created, ..Value::empty(self.writing.revision) };
+        let (value, attributes) = self.with_life(key, value, attributes, stat.life)?;
+        let (value, attributes) = self.with_bytes(key, value, attributes, bytes.as_ref())?;
+        self.store(key, value, attributes);
+        Ok(())
+    }
+
+    /// Returns the value of a key, or that of a new key in the place of a folder.
+    fn value_of(&self, key: &str) -> Value {
+        self.keys.values.get(key).map_or_else(|| Value::empty(self.writing.revision), |stored| stored.value.clone())
+    }
+
+    fn with_life(
+        &self,
+        key: &str,
+        value: Value,
+        attributes: Attributes,
+        life: Life,
+    ) -> Result<(Value, Attributes), TreeFault> {
+        let Life::Session(owner) = life else {
+            let is_valid = !matches!(life, Life::Idle(ttl) if !(Duration::from_millis(1)..=MAX_IDLE).contains(&ttl));
+            return require(is_valid, TreeFault::Invalid).map(|()| (value, Attributes { life, ..attributes }));
+        };
+        require(self.context.clients.require(owner).is_ok(), TreeFault::NoSession)?;
+        require(self.keys.may_own(owner, key, self.limits.owned), TreeFault::OwnsTooMuch)?;
+        Ok((Value { owner: Some(owner), ..value }, Attributes { life: Life::Lasting, ..attributes }))
+    }
+
+    fn with_bytes(
+        &self,
+        key: &str,
+        value: Value,
+        attributes: Attributes,
+        bytes: Option<&Bytes>,
+    ) -> Result<(Value, Attributes), TreeFault> {
+        let expires = attributes.expiry(value.expires, self.writing.time);
+        let value = Value { value: bytes.cloned().unwrap_or_default(), expires, ..value };
+        let attributes = Attributes { is_null: bytes.is_none(), ..attributes };
+        self.check_room(key, &value, &attributes).map(|()| (value, attributes))
+    }
+
+    fn check_room(&self, key: &str, value: &Value, attributes: &Attributes) -> Result<(), TreeFault> {
+        let fits = key.len() <= MAX_PATH
+            && value.value.len() <= self.limits.value
+            && attributes.access.size() <= MAX_ACCESS_BYTES;
+        require(fits, TreeFault::TooLarge)?;
+        self.keys.check_room(key, weight(key, value, Some(attributes)), self.context).map_err(|_| TreeFault::Full)
+    }
+
+    /// Lets a parent count its children from here on. A folder becomes an empty key, which is no change of the tree.
+    fn adopt(&mut self, parent: &str) {
+        if self.keys.counts_children(parent) {
+            return;
+        }
+        let is_folder = !self.keys.values.contains_key(parent);
+        self.keys.set(parent.into(), self.value_of(parent), Some(self.keys.attributes_of(parent)));
+        if is_folder {
+            self.keys.report(parent.into(), false, KeyEnd::Deleted, &mut self.writing);
+        }
+    }
+
+    fn store(&mut self, key: &str, value: Value, attributes: Attributes) -> Stat {
+        let stat = attributes.stat(&value);
+        self.keys.store(key.into(), value, Some(attributes), &mut self.writing);
+        stat
+    }
+}
+
+fn expect(wanted: Option<u32>, found: u32) -> Result<(), TreeFault> {
+    require(wanted.is_none_or(|wanted| wanted == found), TreeFault::Version)
+}
+
+fn require(holds: bool, fault: TreeFault) -> Result<(), TreeFault> {
+    if holds { Ok(()) } else { Err(fault) }
+}

@@ -1,0 +1,246 @@
+//! Node sessions: the node processes and the outside workers that can hold attempts.
+//!
+//! # Invariants
+//!
+//! * A node has at most one session, which belongs to its newest known process.
+//! * A newer process over the same data folder is proof that the older one is dead (F12). An older process never gets a session again.
+
+pub(super) mod defaults;
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+
+use self::defaults::KindDefaults;
+use super::bounds::{MAX_NODES, MAX_OFFERED_OUTSIDE, MAX_OUTSIDE, check_offer, check_ttl};
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item;
+use super::roster::reserve::MAX_NODE_SESSIONS;
+use super::sessions::{Session, Sessions};
+use super::table::Table;
+use crate::types::{ClusterTime, Incarnation, NodeId, Revision, SessionId};
+use crate::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, WorkerView};
+
+/// The live node sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Nodes {
+    sessions: Sessions<Run>,
+    by_node: OrdMap<NodeId, SessionId>,
+    defaults: Table<KindDefaults>,
+    of_nodes: Totals,
+    of_outside: Totals,
+    digest: Sum,
+}
+
+/// The number of some sessions, and the total size of their offers in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    count: usize,
+    offered: usize,
+}
+
+/// One process of a node or an outside worker, as it described itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Run {
+    /// The node.
+    pub(super) node: NodeId,
+    /// The node's incarnation.
+    pub(super) incarnation: Incarnation,
+    /// The slots, task kinds and labels that the node offers.
+    pub(super) offer: WorkerOffer,
+    /// `None` for a node.
+    pub(super) outside: Option<Outside>,
+}
+
+impl Nodes {
+    /// Refuses a process or time to live that is invalid, or for which there is no room. The offers of all nodes may
+    /// take `most_offered` bytes.
+    pub(super) fn check(&self, run: &Run, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
+        self.check_within(run, ttl, MAX_NODES, most_offered)
+    }
+
+    /// Checks like [`Self::check`], with room for `most_nodes` nodes.
+    pub(super) fn check_within(
+        &self,
+        run: &Run,
+        ttl: Duration,
+        most_nodes: usize,
+        most_offered: usize,
+    ) -> Result<(), Refused> {
+        check_offer(&run.offer)?;
+        check_ttl(ttl)?;
+        let known = self.by_node.get(&run.node).and_then(|id| self.sessions.get(*id)).map(|known| &known.holder);
+        if known.is_some_and(|known| known.outside.is_some() != run.outside.is_some()) {
+            return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
+        }
+        let (totals, most, most_offered, what) = match &run.outside {
+            None => (self.of_nodes, most_nodes, most_offered, "nodes"),
+            Some(outside) => {
+                outside.program.check()?;
+                (self.of_outside, MAX_OUTSIDE, MAX_OFFERED_OUTSIDE, "outside workers")
+            }
+        };
+        if totals.count >= most && known.is_none() {
+            return Err(Refused::Quota(format!("the cluster is full: it has {most} {what}")));
+        }
+        if totals.offered - known.map_or(0, |known| known.offer.size()) + run.offer.size() > most_offered {
+            let words = format!("kinds and labels of all {what} may take");
+            return Err(Refused::Quota(format!("the cluster is full: {words} {} KiB together", most_offered >> 10)));
+        }
+        Ok(())
+    }
+
+    /// Returns the total size of the offers of all nodes, in bytes.
+    pub(super) fn offered(&self) -> usize {
+        self.of_nodes.offered
+    }
+
+    /// Returns the bounds of [`Self::check`].
+    pub(super) fn capacities(&self, most_offered: usize) -> [Capacity; 4] {
+        [
+            (Resource::Nodes, self.of_nodes.count, MAX_NODES),
+            (Resource::NodeOffers, self.of_nodes.offered, most_offered),
+            (Resource::Workers, self.of_outside.count, MAX_OUTSIDE),
+            (Resource::WorkerOffers, self.of_outside.offered, MAX_OFFERED_OUTSIDE),
+        ]
+        .map(|(resource, taken, limit)| resource.at(taken as u64, limit as u64))
+    }
+
+    /// Opens a session for a process that has none. The revision becomes the session's id.
+    pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: Run, ttl: Duration) -> SessionId {
+        let (id, node) = (SessionId::from(revision), run.node);
+        self.count(id, &run);
+        self.sessions.open(id, ttl, now, run);
+        let earlier = self.by_node.insert(node, id);
+        assert!(earlier.is_none(), "node {node} has two sessions");
+        id
+    }
+
+    /// Replaces the description of a process that has a session already, and renews the session.
+    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: Run, ttl: Duration) {
+        self.sessions.revive(id, ttl, now);
+        self.count(id, &run);
+        let known = self.sessions.holder_mut(id).expect("the caller has found it");
+        let old = std::mem::replace(known, run);
+        self.uncount(id, &old);
+    }
+
+    /// Ends a session and returns its process.
+    pub(super) fn close(&mut self, id: SessionId) -> Option<Run> {
+        let run = self.sessions.close(id)?.holder;
+        self.by_node.remove(&run.node);
+        self.defaults.remove(&id);
+        self.uncount(id, &run);
+        Some(run)
+    }
+
+    /// See [`Sessions::renew`].
+    pub(super) fn renew(&mut self, id: SessionId, now: ClusterTime) -> Option<ClusterTime> {
+        self.sessions.renew(id, now)
+    }
+
+    /// Returns the session of a node and the incarnation that it belongs to.
+    pub(super) fn of_node(&self, node: NodeId) -> Option<(SessionId, Incarnation)> {
+        let &id = self.by_node.get(&node)?;
+        self.sessions.get(id).map(|session| (id, session.holder.incarnation))
+    }
+
+    /// Returns the sessions of the processes with greater ids than this, in the order of these ids.
+    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<Run>)> {
+        let ids = self.by_node.range((Bound::Excluded(node), Bound::Unbounded));
+        ids.filter_map(|(_, &id)| Some((id, self.sessions.get(id)?)))
+    }
+
+    /// Adds a session from a snapshot image. Returns false if it is invalid, or contradicts the sessions that exist.
+    pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: Run) -> bool {
+        let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
+        self.count(id, &run);
+        let is_first = self.by_node.insert(run.node, id).is_none();
+        let has_room = self.of_nodes.count <= MAX_NODE_SESSIONS
+            && self.of_outside.count <= MAX_OUTSIDE
+            && self.of_outside.offered <= MAX_OFFERED_OUTSIDE;
+        self.sessions.restore(id, Session { ttl, deadline, holder: run }) && is_sound && is_first && has_room
+    }
+
+    /// Returns all sessions as records of a snapshot image.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
+        let sessions = self.sessions.into_iter().map(|(id, session)| {
+            let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
+            let Run { node, incarnation, offer, outside } = holder;
+            let offer = Box::new(offer);
+            match outside {
+                None => Item::Node { id, ttl, deadline, node, incarnation, offer },
+                Some(outside) => Item::Outside { id, ttl, deadline, worker: node, moves: incarnation, offer, outside },
+            }
+        });
+        sessions.chain(self.defaults.into_rows().map(|(id, defaults)| Item::Defaults(id, defaults)))
+    }
+
+    /// Returns the sessions with their deadlines.
+    pub(super) fn sessions(&self) -> &Sessions<Run> {
+        &self.sessions
+    }
+
+    /// Returns the hash of all node sessions.
+    pub(super) fn digest(&self) -> u64 {
+        self.digest.value().wrapping_add(self.sessions.digest().value()).wrapping_add(self.defaults.digest())
+    }
+
+    fn count(&mut self, id: SessionId, run: &Run) {
+        self.digest.add(run.digest(id));
+        let totals = self.totals_of(run);
+        (totals.count, totals.offered) = (totals.count + 1, totals.offered + run.offer.size());
+    }
+
+    fn uncount(&mut self, id: SessionId, run: &Run) {
+        self.digest.remove(run.digest(id));
+        let totals = self.totals_of(run);
+        (totals.count, totals.offered) = (totals.count - 1, totals.offered - run.offer.size());
+    }
+
+    fn totals_of(&mut self, run: &Run) -> &mut Totals {
+        if run.outside.is_some() { &mut self.of_outside } else { &mut self.of_nodes }
+    }
+}
+
+impl Run {
+    /// Returns the node at which its attempts run.
+    pub(super) fn location(&self) -> NodeId {
+        self.outside.as_ref().map_or(self.node, |outside| outside.via)
+    }
+
+    fn digest(&self, id: SessionId) -> u64 {
+        let outside = self.outside.as_ref().map_or(0, |outside| fingerprint(Tag::Outside, &(id, outside)));
+        fingerprint(Tag::Run, &(id, self.node, self.incarnation, &self.offer)).wrapping_add(outside)
+    }
+}
+
+impl Session<Run> {
+    /// Returns the session as the master sees it.
+    pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
+        let Run { node, incarnation, offer, outside } = self.holder.clone();
+        NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, outside }
+    }
+
+    /// Returns the session as users see it.
+    pub(super) fn view(&self, id: SessionId, assigned: u32) -> WorkerView {
+        let Run { node, incarnation, ref offer, .. } = self.holder;
+        WorkerView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
+    }
+}
+
+impl Nodes {
+    /// Computes hashes, sizes and indexes again from the sessions, and compares them.
+    #[inline]
+    pub(super) fn assert_coherent(&self) {
+        self.sessions.assert_coherent();
+        let mut fresh = Self::default();
+        for (id, Session { ttl, deadline, holder }) in self.sessions.iter() {
+            assert!(fresh.restore(id, *ttl, *deadline, holder.clone()));
+        }
+        assert!(self.defaults.iter().all(|(id, defaults)| fresh.restore_defaults(*id, defaults.clone())));
+        assert_eq!(&fresh, self, "the hash, the totals or the index of the nodes drifted");
+    }
+}

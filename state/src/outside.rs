@@ -1,0 +1,219 @@
+//! Outside workers: programs that run attempts and reach the cluster through a node.
+//!
+//! An outside worker has an id and a session like the worker of a node. In place of an incarnation, the session has the
+//! number of the worker's moves from one node to another.
+//!
+//! # Invariants
+//!
+//! * A move keeps the session, and so all attempts. It opens none: a worker whose session has ended needs a new id.
+//! * The number of moves never falls (D18).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
+use super::nodes::Run;
+use super::sessions::Session;
+use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
+use crate::profile::Profile;
+use crate::sorting::CollectTree as _;
+use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
+use crate::version::Version;
+
+/// The process of an outside worker, as it has described itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Program {
+    /// The name of its machine. It may be empty.
+    pub host: String,
+    /// Its process id, if it has told it.
+    pub pid: Option<u32>,
+    /// Its lease: the time for which it may run attempts after a sign of life that was answered. By its own clock, it
+    /// has only the [shortened](crate::profile::shortened) time.
+    pub ttl: Duration,
+    /// True if it goes on at another node when its own one is lost. Otherwise its attempts are lost with that node.
+    pub can_move: bool,
+}
+
+/// The facts that only the session of an outside worker has.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outside {
+    /// The node through which the worker reaches the cluster.
+    pub via: NodeId,
+    /// Its process.
+    pub program: Program,
+}
+
+/// An outside worker, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsideView {
+    /// Its id, session, offer and load. The label of the offer is its name.
+    pub worker: WorkerView,
+    /// Its node and its process.
+    pub outside: Outside,
+    /// True if an operator has drained it or its node.
+    pub is_drained: bool,
+}
+
+/// Some outside workers, in the order of their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsidePage {
+    /// The workers.
+    pub workers: Vec<OutsideView>,
+    /// The last worker that was visited, if there may be more.
+    pub next: Option<NodeId>,
+}
+
+/// The session of an outside worker, and the attempts that may run under it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct OutsideAttempts {
+    /// The session.
+    pub session: SessionId,
+    /// The attempts that are granted or stopping.
+    pub attempts: Vec<(Attempt, Fence)>,
+}
+
+impl Program {
+    /// Returns the time to live of its session. That covers a whole lease, and a margin in which leases are renewed
+    /// without a master. A long lease outlasts a failover by itself, so it needs less of that.
+    #[must_use]
+    pub fn session_ttl(&self, profile: &Profile) -> Duration {
+        let margin = profile.session.saturating_sub(self.ttl / 2).max(profile.session / 2);
+        self.ttl.saturating_add(margin)
+    }
+
+    /// Refuses a description that exceeds a limit.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        check_size(self.host.len(), MAX_KIND)
+    }
+}
+
+impl State {
+    /// Opens, changes or moves the session of an outside worker.
+    pub(super) fn open_outside(
+        &mut self,
+        run: Run,
+        ttl: Duration,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.nodes.check(&run, ttl, self.most_offered())?;
+        // Its offer names the build of its node, which must be able to read its grants (V3).
+        if self.version >= Version::V8 {
+            self.check_build(&run.offer)?;
+        }
+        let worker = run.node;
+        let session = match self.nodes.of_node(worker) {
+            Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
+                self.tasks.move_attempts(session, run.location());
+                self.nodes.update(session, self.time, run, ttl);
+                session
+            }
+            None if run.incarnation == Incarnation(0) => {
+                self.revision = self.revision.next();
+                self.nodes.open(self.revision, self.time, run, ttl)
+            }
+            _ => return Err(Refused::SessionExpired),
+        };
+        Ok(self.announce_session(worker, session, changes))
+    }
+
+    /// Ends the sessions of all outside workers for their programs. They stay in the state until they expire.
+    pub(super) fn abandon_outside(&mut self) {
+        let outside = self.nodes.sessions().iter().filter(|(_, session)| session.holder.outside.is_some());
+        for (id, Session { ttl, holder, .. }) in outside.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
+            self.nodes.update(id, self.time, Run { incarnation: LAST_MOVE, ..holder }, ttl);
+        }
+    }
+
+    /// Returns true if every outside worker can get grants in this version. Its session may outlast that of its node,
+    /// and its offer names the build that the node had. A worker of a lost cluster gets no grants.
+    #[doc(hidden)]
+    pub fn outside_workers_speak(&self, version: Version) -> bool {
+        let runs = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
+        runs.filter(|run| run.outside.is_some() && run.incarnation != LAST_MOVE)
+            .all(|run| run.offer.speaks() >= version || self.does_speak(run.location(), version))
+    }
+
+    /// Returns true if an operator has drained this worker, or the node through which it works.
+    pub(super) fn is_drained(&self, run: &Run) -> bool {
+        self.pauses.is_drained(run.node) || self.pauses.is_drained(run.location())
+    }
+
+    /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
+    pub(super) fn node_views(&self) -> Vec<WorkerView> {
+        let mut nodes = self.bare_node_views();
+        let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
+        // The answer must fit into a message, so the kinds of very many different workers are left out.
+        let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
+        for (id, Session { holder: run, .. }) in
+            self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
+        {
+            let Some(&index) = indexes.get(&run.location()) else { continue };
+            let node = &mut nodes[index];
+            node.assigned = node.assigned.saturating_add(self.tasks.held_by(id));
+            if !self.pauses.is_drained(run.node) {
+                node.offer.slots = node.offer.slots.saturating_add(run.offer.slots);
+            }
+            for kind in &run.offer.kinds {
+                if !node.offer.kinds.contains(kind)
+                    && let Some(left) = room.checked_sub(WorkerOffer::size_of(kind))
+                {
+                    room = left;
+                    node.offer.kinds.insert(kind.clone());
+                }
+            }
+        }
+        nodes
+    }
+
+    /// Answers [`Query::Offering`](super::Query::Offering).
+    pub(super) fn offering(&self, kind: &str) -> Vec<WorkerView> {
+        /// So many of the largest offers fit into a message.
+        const OTHERS_MAX: usize = 20;
+
+        let sessions = self.nodes.sessions();
+        if let Some((id, session)) = sessions.iter().find(|(_, it)| it.holder.offer.kinds.contains(kind)) {
+            return vec![session.view(id, 0)];
+        }
+        let mut kinds = BTreeSet::<&String>::new();
+        let others = sessions.iter().filter_map(|(id, session)| {
+            let known = kinds.len();
+            kinds.extend(&session.holder.offer.kinds);
+            (kinds.len() > known).then(|| session.view(id, 0))
+        });
+        others.take(OTHERS_MAX).collect()
+    }
+
+    /// Returns the nodes with only their own offers and attempts.
+    pub(super) fn bare_node_views(&self) -> Vec<WorkerView> {
+        let nodes = self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_none());
+        nodes.map(|(id, session)| session.view(id, self.tasks.held_by(id))).collect()
+    }
+
+    /// Returns at most `limit` outside workers with greater ids than `after`.
+    pub(super) fn outside_page(&self, after: NodeId, limit: u32) -> OutsidePage {
+        let (mut page, mut bytes) = (OutsidePage::default(), 0);
+        for (id, session) in self.nodes.after(after) {
+            let Some(outside) = session.holder.outside.clone() else { continue };
+            if bytes > MAX_PAGE_BYTES || page.workers.len() >= page_len(limit).max(1) {
+                page.next = page.workers.last().map(|view| view.worker.node);
+                break;
+            }
+            bytes += session.holder.offer.size() + outside.program.host.len();
+            let (worker, is_drained) = (session.view(id, self.tasks.held_by(id)), self.is_drained(&session.holder));
+            page.workers.push(OutsideView { worker, outside, is_drained });
+        }
+        page
+    }
+
+    /// Returns the attempts of an outside worker, if it has a session.
+    pub(super) fn outside_attempts(&self, worker: NodeId) -> Option<OutsideAttempts> {
+        let (session, _) = self.nodes.of_node(worker).filter(|&(_, moves)| moves != LAST_MOVE)?;
+        self.nodes.sessions().get(session)?.holder.outside.as_ref()?;
+        Some(OutsideAttempts { session, attempts: self.tasks.attempts_under(session) })
+    }
+}
+
+/// The number of moves that no other move can follow.
+const LAST_MOVE: Incarnation = Incarnation(u64::MAX);

@@ -1,0 +1,64 @@
+//! Numbers of bytes by prefix, which are found by any name that has the prefix.
+
+use std::sync::Arc;
+
+/// A number of bytes for each of some prefixes, in their order. None begins with another. The copy is cheap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PrefixBytes(Arc<Vec<(Arc<str>, u64)>>);
+
+impl PrefixBytes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the same prefixes, each with zero bytes.
+    pub(crate) fn zeroed(&self) -> Self {
+        Self(Arc::new(self.0.iter().map(|(prefix, _)| (prefix.clone(), 0)).collect()))
+    }
+
+    /// Returns the bytes of the prefix of this name, or zero.
+    pub(crate) fn of(&self, name: &str) -> u64 {
+        self.get(name).map_or(0, |(_, bytes)| bytes)
+    }
+
+    /// Returns the prefix of this name with its bytes.
+    pub(crate) fn get(&self, name: &str) -> Option<(&str, u64)> {
+        let (prefix, bytes) = &self.0[self.index_of(name)?];
+        Some((&**prefix, *bytes))
+    }
+
+    pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut u64> {
+        let index = self.index_of(name)?;
+        Some(&mut Arc::make_mut(&mut self.0)[index].1)
+    }
+
+    /// Changes the bytes of the prefix of this name, if it has one.
+    pub(crate) fn change(&mut self, name: &str, change: impl FnOnce(&mut u64)) {
+        if let Some(bytes) = self.get_mut(name) {
+            change(bytes);
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().map(|(prefix, bytes)| (&**prefix, *bytes))
+    }
+
+    /// Adds, replaces or removes a prefix, and returns its earlier bytes.
+    pub(super) fn set(&mut self, prefix: &str, bytes: Option<u64>) -> Option<u64> {
+        let rows = Arc::make_mut(&mut self.0);
+        let (index, earlier) = match rows.binary_search_by(|(known, _)| str::cmp(known, prefix)) {
+            Ok(index) => (index, Some(rows.remove(index).1)),
+            Err(index) => (index, None),
+        };
+        if let Some(bytes) = bytes {
+            rows.insert(index, (prefix.into(), bytes));
+        }
+        earlier
+    }
+
+    fn index_of(&self, name: &str) -> Option<usize> {
+        // A prefix between the wanted one and the name would begin with the wanted one.
+        let index = self.0.partition_point(|(prefix, _)| **prefix <= *name).checked_sub(1)?;
+        name.starts_with(&*self.0[index].0).then_some(index)
+    }
+}

@@ -1,0 +1,587 @@
+//! Rights that sessions can hold: locks, elections, semaphores, groups, barriers, onces and queues.
+//!
+//! All kinds follow the same steps. A session claims a right, waits, and is granted the right under a fence. The claim
+//! ends when the session releases it or ends. The kinds differ in the claims that can hold the right together
+//! (`record`), and in the further operations of a holder. Shards are not claimed one by one, but granted to the
+//! members of their set (`shards`).
+//!
+//! # Invariants
+//!
+//! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
+//!   Only after that are the rights granted to the next claims (F5).
+//! * Every grant has a revision of its own as its fence, so the fences of a right grow.
+//! * A right without claims has no record, unless it is settled or has items.
+//! * Only the session that owns a claim can release, settle or change it.
+
+mod record;
+pub(super) mod shards;
+mod types;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+pub use self::types::*;
+
+pub(super) use self::record::{Head, ItemKey, Standing};
+use self::record::{Held, Record, item_weight};
+use self::shards::Shards;
+use super::Step;
+use super::bounds::{
+    MAX_CLAIM_VALUE, MAX_CLAIMS, MAX_FORGOTTEN, MAX_OUTCOME, MAX_OWNED, MAX_PAGE, MAX_PARTIES, check_key, check_size,
+    full, page_len,
+};
+use super::digest::{Sum, Tag, fingerprint};
+use super::image::Item as Part;
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClaimId, Fence, Revision, SessionId};
+use crate::wire::MAX_VALUE;
+use crate::{Answer, ClusterChange, Refused};
+
+/// All rights that are in use.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rights {
+    records: OrdMap<RightId, Arc<Record>>,
+    /// The claims of each session.
+    owned: OrdMap<SessionId, OrdMap<ClaimId, RightId>>,
+    totals: Totals,
+    pub(super) shards: Shards,
+}
+
+/// Total size and hash of all records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    bytes: u64,
+    digest: Sum,
+}
+
+impl Rights {
+    /// Executes a client's operation. The caller has checked that the session of a new claim exists. `room` is the
+    /// number of bytes that may be added.
+    pub(super) fn execute(
+        &mut self,
+        operation: &RightOperation,
+        room: u64,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        check_key(&operation.right().name)?;
+        match operation {
+            RightOperation::Claim(claim) => self.claim(claim, room, step).map(Answer::Claimed),
+            RightOperation::Release { right, session, claim } => {
+                self.release(right, (*session, *claim), step).map(|()| Answer::Ok)
+            }
+            RightOperation::SetValue { right, session, claim, value } => {
+                self.set_value(right, (*session, *claim), value, room, step).map(Answer::Written)
+            }
+            RightOperation::Settle { right, session, claim, outcome } => {
+                self.settle(right, (*session, *claim), outcome, room, step).map(Answer::Written)
+            }
+            RightOperation::Push { value, priority, .. } => {
+                self.push(&operation.right(), value, *priority, room, step).map(Answer::Written)
+            }
+            RightOperation::Forget(right) => self.forget(right, step).map(Answer::Written),
+        }
+    }
+
+    /// Returns those of the claims that have ended or never belonged to this session.
+    pub(super) fn ended(&self, session: SessionId, claims: &[ClaimId]) -> Vec<ClaimId> {
+        let owned = self.owned.get(&session);
+        claims.iter().copied().filter(|claim| owned.is_none_or(|owned| !owned.contains_key(claim))).collect()
+    }
+
+    /// Returns the number of claims of this session. Each set of shards that it has joined counts as one.
+    pub(super) fn owned_by(&self, session: SessionId) -> u32 {
+        (self.owned.get(&session).map_or(0, OrdMap::len) + self.shards.joined_by(session)) as u32
+    }
+
+    /// Returns an estimate of the number of other claims and items that an operation changes.
+    pub(super) fn cost(&self, operation: &RightOperation) -> usize {
+        match operation {
+            RightOperation::Release { right, claim, .. } => self.granted_after(right, *claim),
+            RightOperation::Settle { right, .. } if right.kind == RightKind::Once => {
+                self.records.get(right).map_or(0, |record| record.len())
+            }
+            RightOperation::Forget(right) if right.kind == RightKind::Queue => MAX_FORGOTTEN,
+            _ => 0,
+        }
+    }
+
+    /// Returns, for each claim of a session, an estimate of the number of claims that its end grants.
+    pub(super) fn granted_after_end(&self, session: SessionId) -> impl Iterator<Item = usize> {
+        self.owned.get(&session).into_iter().flatten().map(|(claim, right)| self.granted_after(right, *claim))
+    }
+
+    fn granted_after(&self, right: &RightId, claim: ClaimId) -> usize {
+        self.records.get(right).map_or(0, |record| record.granted_after(right.kind, claim))
+    }
+
+    /// Ends all claims of a session under the newest revision, which is that of the session's end. Then grants the free
+    /// rights to the next claims.
+    pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
+        if is_on(Bug::ClaimsOutliveSessions) {
+            return;
+        }
+        let owned = self.owned.remove(&session).unwrap_or_default();
+        let mut ended: BTreeMap<RightId, Vec<(ClaimId, SessionId)>> = BTreeMap::new();
+        for (claim, right) in owned {
+            ended.entry(right).or_default().push((claim, session));
+        }
+        for (right, claims) in &ended {
+            let mut record = self.open(right);
+            for &(claim, _) in claims {
+                self.end_claim(right, &mut record, claim);
+            }
+            self.put_back(right, record, *step.revision);
+        }
+        for (right, claims) in ended {
+            self.advance(right, claims, step);
+        }
+        self.shards.end_session(session, step);
+    }
+
+    /// Ends the claims of a session, and gives its grants to new claims of another one. Grants and reports nothing, so it
+    /// must be called for all sessions.
+    pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: &mut Revision) {
+        self.shards.transfer(from, to, *revision);
+        for (old, right) in self.owned.remove(&from).unwrap_or_default() {
+            *revision = revision.next();
+            let mut record = self.open(&right);
+            let claim = record.remove(old).expect("an owned claim is in its record");
+            self.totals.remove_claim(&right, old, &claim);
+            if claim.held.is_some() {
+                let (id, claim) = (ClaimId(revision.0), Standing { session: to, ..claim });
+                self.totals.add_claim(&right, id, &claim);
+                self.owned.entry(to).or_default().insert(id, right.clone());
+                record.insert(id, claim);
+            }
+            self.put_back(&right, record, *revision);
+        }
+    }
+
+    fn claim(&mut self, claim: &Claim, room: u64, step: &mut Step<'_>) -> Result<Claimed, Refused> {
+        let Claim { right, session, mode, value, wait } = claim;
+        check_mode(right.kind, *mode)?;
+        check_size(value.len(), MAX_CLAIM_VALUE)?;
+        if self.owned.get(session).map_or(0, OrdMap::len) >= MAX_OWNED {
+            return Err(Refused::Quota(format!("a session claims at most {MAX_OWNED} rights")));
+        }
+        let (session, mode, value) = (*session, *mode, value.clone());
+        let standing = Standing { session, mode, value, held: None };
+        let record = self.records.get(right).cloned().unwrap_or_default();
+        if record.head.settled.is_some() {
+            return Err(Refused::Settled);
+        }
+        record.check_mode(mode)?;
+        if record.len() >= MAX_CLAIMS {
+            return Err(Refused::Quota(format!("the {right} has {MAX_CLAIMS} claims already")));
+        }
+        if standing.weight() + record.head.weight(&right.name) > room {
+            return Err(full());
+        }
+        let id = ClaimId(step.revision.next().0);
+        if !wait {
+            let mut trial = Record::clone(&record);
+            trial.insert(id, standing.clone());
+            if !trial.next(right.kind).contains(&id) {
+                return Err(Refused::Held { fence: record.newest() });
+            }
+        }
+        step.grant();
+        self.owned.entry(session).or_default().insert(id, right.clone());
+        let mut record = self.open(right);
+        self.totals.add_claim(right, id, &standing);
+        record.insert(id, standing);
+        self.put_back(right, record, *step.revision);
+        let granted = self.advance(right.clone(), Vec::new(), step);
+        let fence = granted.into_iter().find(|(claim, _)| *claim == id).map(|(_, fence)| fence);
+        Ok(Claimed { claim: id, fence })
+    }
+
+    fn release(
+        &mut self,
+        right: &RightId,
+        (session, id): (SessionId, ClaimId),
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let record = self.records.get(right).ok_or(Refused::NotFound)?;
+        let owner = record.claim(id).ok_or(Refused::NotFound)?.session;
+        if owner != session && !is_on(Bug::ReleasesForAnybody) {
+            return Err(Refused::NotHeld { current: record.newest() });
+        }
+        let revision = step.grant();
+        let mut record = self.open(right);
+        self.end_claim(right, &mut record, id);
+        self.put_back(right, record, revision);
+        self.advance(right.clone(), vec![(id, owner)], step);
+        Ok(())
+    }
+
+    fn set_value(
+        &mut self,
+        right: &RightId,
+        (session, id): (SessionId, ClaimId),
+        value: &Bytes,
+        room: u64,
+        step: &mut Step<'_>,
+    ) -> Result<Revision, Refused> {
+        check_size(value.len(), MAX_CLAIM_VALUE)?;
+        self.find_held(right, session, id)?;
+        if value.len() as u64 > room {
+            return Err(full());
+        }
+        let revision = step.grant();
+        let mut record = self.open(right);
+        self.totals.remove_claim(right, id, record.claim(id).expect("found above"));
+        record.set_value(id, value.clone());
+        self.totals.add_claim(right, id, record.claim(id).expect("found above"));
+        self.put_back(right, record, revision);
+        self.advance(right.clone(), Vec::new(), step);
+        Ok(revision)
+    }
+
+    fn settle(
+        &mut self,
+        right: &RightId,
+        (session, id): (SessionId, ClaimId),
+        outcome: &Bytes,
+        room: u64,
+        step: &mut Step<'_>,
+    ) -> Result<Revision, Refused> {
+        check_size(outcome.len(), MAX_OUTCOME)?;
+        let item = match right.kind {
+            RightKind::Once => None,
+            RightKind::Queue if outcome.is_empty() => self.find_held(right, session, id)?.item,
+            RightKind::Queue => return invalid("an item of a queue has no outcome"),
+            _ => return invalid("only a once and the items of a queue are settled"),
+        };
+        if right.kind == RightKind::Once && !is_on(Bug::SettlesWithoutRight) {
+            self.find_held(right, session, id)?;
+        }
+        if outcome.len() as u64 > room {
+            return Err(full());
+        }
+        let revision = step.grant();
+        let mut record = self.open(right);
+        let mut ended = Vec::from_iter(self.end_claim(right, &mut record, id));
+        if let Some(key) = item {
+            let value = record.drop_item(key).expect("a live grant holds its item");
+            self.totals.remove_item(right, key, &value);
+        } else {
+            record.head.settled = Some(outcome.clone());
+            for claim in record.waiting() {
+                ended.extend(self.end_claim(right, &mut record, claim));
+            }
+        }
+        self.put_back(right, record, revision);
+        self.advance(right.clone(), ended, step);
+        Ok(revision)
+    }
+
+    fn push(
+        &mut self,
+        queue: &RightId,
+        value: &Bytes,
+        priority: i32,
+        room: u64,
+        step: &mut Step<'_>,
+    ) -> Result<Revision, Refused> {
+        check_size(value.len(), MAX_VALUE)?;
+        let head = self.records.get(queue).map_or(Head::default(), |record| record.head.clone());
+        if item_weight(value) + head.weight(&queue.name) > room {
+            return Err(full());
+        }
+        let revision = step.grant();
+        let key = (std::cmp::Reverse(priority), revision);
+        let mut record = self.open(queue);
+        self.totals.add_item(queue, key, value);
+        record.push(key, value.clone());
+        self.put_back(queue, record, revision);
+        self.advance(queue.clone(), Vec::new(), step);
+        Ok(revision)
+    }
+
+    fn forget(&mut self, right: &RightId, step: &mut Step<'_>) -> Result<Revision, Refused> {
+        let found = self.records.get(right).ok_or(Refused::NotFound)?;
+        if found.head.settled.is_none() && found.first_item().is_none() {
+            return Err(Refused::NotFound);
+        }
+        let revision = step.grant();
+        let mut record = self.open(right);
+        record.head.settled = None;
+        for key in record.free().take(MAX_FORGOTTEN) {
+            let value = record.drop_item(key).expect("it is in the index of items");
+            self.totals.remove_item(right, key, &value);
+        }
+        self.put_back(right, record, revision);
+        self.advance(right.clone(), Vec::new(), step);
+        Ok(revision)
+    }
+
+    /// Grants a right to the next claims, if it is free, and reports its granted and ended claims.
+    fn advance(
+        &mut self,
+        right: RightId,
+        ended: Vec<(ClaimId, SessionId)>,
+        step: &mut Step<'_>,
+    ) -> Vec<(ClaimId, Fence)> {
+        let next = self.records.get(&right).map_or(Vec::new(), |record| record.next(right.kind));
+        let mut granted: Vec<(ClaimId, Fence)> = Vec::new();
+        if !next.is_empty() {
+            let mut record = self.open(&right);
+            for id in next {
+                let fence = if is_on(Bug::FencesRepeat) { Fence(step.revision.0) } else { step.grant().into() };
+                let round = granted.first().map_or(fence, |(_, first)| *first);
+                let item = record.first_item().filter(|_| right.kind == RightKind::Queue);
+                self.totals.remove_claim(&right, id, record.claim(id).expect("it is in line"));
+                record.grant(id, Held { fence, round, item });
+                self.totals.add_claim(&right, id, record.claim(id).expect("it was in line"));
+                granted.push((id, fence));
+            }
+            self.put_back(&right, record, *step.revision);
+        }
+        let change = RightChange { right, granted: granted.clone(), ended };
+        step.changes.push(ClusterChange::Right(Box::new(change)));
+        granted
+    }
+
+    /// Takes a record out of the map for a change. Returns an empty record if there is none.
+    fn open(&mut self, right: &RightId) -> Record {
+        let Some(record) = self.records.remove(right) else { return Record::default() };
+        self.totals.remove_head(right, &record.head);
+        Arc::unwrap_or_clone(record)
+    }
+
+    /// Puts a changed record back into the map, unless it is empty.
+    fn put_back(&mut self, right: &RightId, mut record: Record, revision: Revision) {
+        if record.is_empty() {
+            return;
+        }
+        record.head.modified = revision;
+        self.totals.add_head(right, &record.head);
+        self.records.insert(right.clone(), Arc::new(record));
+    }
+
+    /// Removes a claim from its record and its session, if it exists.
+    fn end_claim(&mut self, right: &RightId, record: &mut Record, id: ClaimId) -> Option<(ClaimId, SessionId)> {
+        let claim = record.remove(id)?;
+        self.totals.remove_claim(right, id, &claim);
+        if let Some(owned) = self.owned.get_mut(&claim.session) {
+            owned.remove(&id);
+            if owned.is_empty() {
+                self.owned.remove(&claim.session);
+            }
+        }
+        Some((id, claim.session))
+    }
+
+    /// Returns a right as users see it, with a page of holders that have greater fences than `after`.
+    pub(super) fn view(&self, right: &RightId, after: Fence) -> RightView {
+        self.records.get(right).map_or_else(RightView::default, |record| record.view(after))
+    }
+
+    /// Returns the first claims that wait for a right, each with its session.
+    pub(super) fn waiters(&self, right: &RightId) -> Vec<(ClaimId, SessionId)> {
+        let Some(record) = self.records.get(right) else { return Vec::new() };
+        record.waiting().take(MAX_PAGE).filter_map(|id| Some((id, record.claim(id)?.session))).collect()
+    }
+
+    /// Returns a page of the rights that are in use, in order.
+    pub(super) fn page(&self, after: Option<&RightId>, limit: u32) -> Vec<RightLine> {
+        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let rest = self.records.range::<(Bound<&RightId>, Bound<&RightId>), RightId>((begin, Bound::Unbounded));
+        rest.take(page_len(limit)).map(|(right, record)| record.line(right)).collect()
+    }
+
+    /// Returns the state of a claim.
+    pub(super) fn claim_state(&self, right: &RightId, id: ClaimId) -> ClaimState {
+        let Some(record) = self.records.get(right) else { return ClaimState::Gone };
+        match (record.claim(id), &record.head.settled) {
+            (Some(Standing { held: Some(held), .. }), _) => ClaimState::Held(record.show(*held)),
+            (Some(_), _) => ClaimState::Waiting,
+            (None, Some(outcome)) => ClaimState::Settled(outcome.clone()),
+            (None, None) => ClaimState::Gone,
+        }
+    }
+
+    /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the grant.
+    pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
+        let is_held = |record: &Arc<Record>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
+        self.records.get(right).is_some_and(is_held) || self.shards.is_held(right, fence)
+    }
+
+    /// Returns the number of rights that are in use.
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Returns the size of all rights, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.totals.bytes + self.shards.sets().bytes()
+    }
+
+    /// Returns the hash of all rights.
+    pub(super) fn digest(&self) -> u64 {
+        self.totals.digest.value().wrapping_add(self.shards.digest())
+    }
+
+    /// Returns the grant of this claim, if the claim belongs to this session and holds the right.
+    fn find_held(&self, right: &RightId, session: SessionId, id: ClaimId) -> Result<Held, Refused> {
+        let record = self.records.get(right);
+        let claim = record.and_then(|record| record.claim(id)).filter(|claim| claim.session == session);
+        let held = claim.and_then(|claim| claim.held);
+        held.ok_or_else(|| Refused::NotHeld { current: record.map_or(Fence(0), |record| record.newest()) })
+    }
+
+    // ---- images ----
+
+    /// Returns all rights as records of a snapshot image: each right, then its items, then its claims.
+    pub(super) fn into_items(self) -> impl Iterator<Item = Part> {
+        let rights = self.records.into_iter().flat_map(|(right, record)| {
+            let items = record.items().map(|(key, value)| Part::Queued(key, value.clone()));
+            let claims = record.claims().map(|(id, claim)| Part::Claim(id, claim.clone()));
+            let parts: Vec<Part> = items.chain(claims).collect();
+            std::iter::once(Part::Right(right, record.head.clone())).chain(parts)
+        });
+        rights.chain(self.shards.into_items())
+    }
+
+    /// Adds a right from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(super) fn restore(&mut self, right: RightId, head: Head) -> bool {
+        let is_settled = head.settled.as_ref();
+        let is_sound = check_key(&right.name).is_ok()
+            && !self.records.contains_key(&right)
+            && is_settled.is_none_or(|outcome| right.kind == RightKind::Once && outcome.len() <= MAX_OUTCOME);
+        self.totals.add_head(&right, &head);
+        self.records.insert(right, Arc::new(Record::new(head)));
+        is_sound
+    }
+
+    /// Adds an item of a queue from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(super) fn restore_item(&mut self, queue: &RightId, key: ItemKey, value: Bytes) -> bool {
+        let Some(record) = self.records.get_mut(queue).map(Arc::make_mut) else { return false };
+        if record.item(key).is_some() || queue.kind != RightKind::Queue || value.len() > MAX_VALUE {
+            return false;
+        }
+        self.totals.add_item(queue, key, &value);
+        record.push(key, value);
+        true
+    }
+
+    /// Adds a claim from a snapshot image. Returns false if it is invalid, a duplicate, or contradicts another grant.
+    pub(super) fn restore_claim(&mut self, right: &RightId, id: ClaimId, claim: Standing) -> bool {
+        let Some(record) = self.records.get_mut(right).map(Arc::make_mut) else { return false };
+        let is_free = match claim.held {
+            Some(Held { fence, item, .. }) => {
+                let is_item_free = item.is_none_or(|key| record.is_free(key));
+                !record.is_held(fence) && is_item_free && (item.is_some() == (right.kind == RightKind::Queue))
+            }
+            None => true,
+        };
+        let is_known = record.claim(id).is_some() || record.len() >= MAX_CLAIMS;
+        if !is_free || is_known || check_mode(right.kind, claim.mode).is_err() || claim.value.len() > MAX_CLAIM_VALUE {
+            return false;
+        }
+        self.totals.add_claim(right, id, &claim);
+        let owned = self.owned.entry(claim.session).or_default();
+        owned.insert(id, right.clone());
+        let is_within = owned.len() <= MAX_OWNED;
+        record.insert(id, claim);
+        is_within
+    }
+}
+
+impl Totals {
+    fn add_head(&mut self, right: &RightId, head: &Head) {
+        self.digest.add(fingerprint(Tag::Right, &(right, head)));
+        self.bytes += head.weight(&right.name);
+    }
+
+    fn remove_head(&mut self, right: &RightId, head: &Head) {
+        self.digest.remove(fingerprint(Tag::Right, &(right, head)));
+        self.bytes -= head.weight(&right.name);
+    }
+
+    fn add_claim(&mut self, right: &RightId, id: ClaimId, claim: &Standing) {
+        self.digest.add(fingerprint(Tag::Claim, &(right, id, claim)));
+        self.bytes += claim.weight();
+    }
+
+    fn remove_claim(&mut self, right: &RightId, id: ClaimId, claim: &Standing) {
+        self.digest.remove(fingerprint(Tag::Claim, &(right, id, claim)));
+        self.bytes -= claim.weight();
+    }
+
+    fn add_item(&mut self, queue: &RightId, key: ItemKey, value: &Bytes) {
+        self.digest.add(fingerprint(Tag::Item, &(queue, key, value)));
+        self.bytes += item_weight(value);
+    }
+
+    fn remove_item(&mut self, queue: &RightId, key: ItemKey, value: &Bytes) {
+        self.digest.remove(fingerprint(Tag::Item, &(queue, key, value)));
+        self.bytes -= item_weight(value);
+    }
+}
+
+/// Refuses a mode that does not fit the kind of the right.
+fn check_mode(kind: RightKind, mode: Mode) -> Result<(), Refused> {
+    let range = 1..=MAX_PARTIES;
+    match (kind, mode) {
+        (RightKind::Lock | RightKind::Election | RightKind::Once | RightKind::Queue, Mode::Exclusive)
+        | (RightKind::Lock, Mode::Shared)
+        | (RightKind::Group, Mode::Member) => Ok(()),
+        (RightKind::Semaphore, Mode::Permits { count, limit }) if count >= 1 && count <= limit => Ok(()),
+        (RightKind::Semaphore, Mode::Permits { .. }) => invalid("a claim takes at least one permit, and at most all"),
+        (RightKind::Barrier, Mode::Party { parties }) if range.contains(&parties) => Ok(()),
+        (RightKind::Barrier, Mode::Party { .. }) => invalid("a barrier is for 1 to 4096 parties"),
+        _ => invalid("a right of this kind is not held like this"),
+    }
+}
+
+fn invalid<T>(why: &str) -> Result<T, Refused> {
+    Err(Refused::Invalid(why.into()))
+}
+
+impl Rights {
+    /// Computes size, hash and indexes again from the records, and compares them.
+    #[inline]
+    pub(super) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        fresh.shards.keeps_times = self.shards.keeps_times;
+        for part in self.clone().into_items().scan(None, |right, part| {
+            if let Part::Right(id, _) = &part {
+                *right = Some(id.clone());
+            }
+            Some((right.clone(), part))
+        }) {
+            let is_sound = match part {
+                (_, Part::Right(right, head)) => fresh.restore(right, head),
+                (Some(right), Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
+                (_, Part::Shards(id, set)) => fresh.shards.restore(&id, set),
+                (_, Part::Revocations(id, times)) => fresh.shards.restore_revocations(&id, times),
+                (Some(right), Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
+                (_, other) => panic!("no part of a right: {other:?}"),
+            };
+            assert!(is_sound, "a record cannot be restored");
+        }
+        assert_eq!(&fresh, self, "an index, size or hash of the rights drifted");
+        for (right, record) in &self.records {
+            assert!(!record.is_empty(), "{right} is of no use");
+            assert!(record.next(right.kind).is_empty(), "{right} is free and not granted");
+        }
+    }
+
+    /// Returns the session that owns a claim.
+    #[inline]
+    pub fn owner(&self, right: &RightId, id: ClaimId) -> Option<SessionId> {
+        self.records.get(right)?.claim(id).map(|claim| claim.session)
+    }
+
+    /// Returns the sessions that have claims.
+    #[inline]
+    pub(super) fn owners(&self) -> Vec<SessionId> {
+        self.owned.keys().copied().collect()
+    }
+}

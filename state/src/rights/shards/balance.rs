@@ -1,0 +1,77 @@
+//! The spreading of the shards of a set over its members.
+//!
+//! A shard moves in two steps. First its grant is revoked, which tells the holder to stop. When the holder has released
+//! the shard, or its session has ended, the next member gets it.
+//!
+//! # Invariants
+//!
+//! * A shard has at most one grant (H1 in `docs/internals/rules.md`). A revocation is never taken back.
+//! * When all revoked shards are released, the shares of the eligible members differ by at most one (H2).
+//! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that have most,
+//!   so no even spread needs fewer moves (H2).
+
+use std::cmp::Reverse;
+
+use super::{ShardGrant, ShardMember, ShardSet};
+use crate::Step;
+use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
+
+impl ShardSet {
+    /// Revokes the grants above each member's share, and grants the free shards to the members below theirs.
+    pub(super) fn balance(&mut self, step: &mut Step<'_>) {
+        let shares = self.shares();
+        for (member, &share) in self.members.iter_mut().zip(&shares) {
+            for grant in member.holding.grants.iter_mut().filter(|grant| !grant.is_revoked).skip(share) {
+                grant.is_revoked = true;
+                member.holding.revision = *step.revision;
+            }
+        }
+        let mut free = self.free();
+        for (member, share) in self.members.iter_mut().zip(shares) {
+            for shard in free.by_ref().take(share - member.kept()) {
+                member.holding.revision = step.grant();
+                let fence = member.holding.revision.into();
+                member.holding.grants.push(ShardGrant { shard, fence, is_revoked: false });
+            }
+        }
+    }
+
+    /// Returns the number of shards that each member shall hold.
+    fn shares(&self) -> Vec<usize> {
+        let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
+        let newest = staying().map(|(_, member)| member.version).max();
+        let mut eligible: Vec<_> = staying().filter(|(_, member)| Some(member.version) == newest).collect();
+        eligible.order_by_key(|(_, member)| Reverse(member.kept()));
+        if is_on(Bug::MovesShardsInVain) {
+            eligible.reverse();
+        }
+        let (count, mut shares) = (self.count as usize, vec![0; self.members.len()]);
+        for (rank, (index, _)) in eligible.iter().enumerate() {
+            shares[*index] = count / eligible.len() + usize::from(rank < count % eligible.len());
+        }
+        shares
+    }
+
+    /// Returns the shards without a holder.
+    fn free(&self) -> impl Iterator<Item = u32> + use<> {
+        let mut is_held = vec![false; self.count as usize];
+        for (_, grant) in self.grants() {
+            is_held[grant.shard as usize] |= !(grant.is_revoked && is_on(Bug::GrantsRevokedShards));
+        }
+        (0..self.count).filter(move |shard| !is_held[*shard as usize])
+    }
+
+    /// Returns true if every grant is for another shard of this set.
+    pub(super) fn has_distinct_grants(&self) -> bool {
+        self.grants().all(|(_, grant)| grant.shard < self.count)
+            && self.free().count() + self.grants().count() == self.count as usize
+    }
+}
+
+impl ShardMember {
+    /// Returns the number of its grants that are not revoked.
+    fn kept(&self) -> usize {
+        self.holding.grants.iter().filter(|grant| !grant.is_revoked).count()
+    }
+}

@@ -1,0 +1,111 @@
+//! The times at which shards were revoked. They show a member that lives, and does not release its shards.
+//!
+//! # Invariants
+//!
+//! * Since [`Version::V8`], exactly the revoked grants have a time. Earlier revocations count from the upgrade.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{SetId, SetPurpose, ShardSet, Shards};
+use crate::digest::Tag;
+use crate::sorting::CollectTree as _;
+use crate::table::Row;
+use crate::types::{ClusterTime, Fence, SessionId};
+use crate::version::Version;
+
+/// The shards of a set that were revoked long ago, and that their holders have not released.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StuckShards {
+    /// The set.
+    pub set: SetId,
+    /// The number of these shards.
+    pub count: u32,
+    /// The one that was revoked first.
+    pub shard: u32,
+    /// The time since its revocation.
+    pub ago: Duration,
+    /// The session of its holder.
+    pub session: SessionId,
+    /// The text that its holder has published.
+    pub holder: Arc<str>,
+}
+
+/// The revoked grants of one set, with their times. It is never empty.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Revocations(Arc<BTreeMap<Fence, ClusterTime>>);
+
+impl Shards {
+    /// Adopts the rules of a cluster version that has just begun.
+    pub(crate) fn begin_version(&mut self, version: Version, now: ClusterTime) {
+        self.keeps_times = version >= Version::V8;
+        for (id, set) in self.sets.clone().into_rows() {
+            self.note_revocations(&id, &set, now);
+        }
+    }
+
+    /// Updates the times after a change of a set.
+    pub(super) fn note_revocations(&mut self, id: &SetId, set: &ShardSet, now: ClusterTime) {
+        let known = self.revocations.remove(id);
+        let time = |fence| known.as_ref().and_then(|known| known.0.get(&fence).copied()).unwrap_or(now);
+        let times: BTreeMap<_, _> = set.revoked().map(|fence| (fence, time(fence))).collect_tree();
+        if self.keeps_times && !times.is_empty() {
+            self.revocations.insert(id, Revocations(times.into()));
+        }
+    }
+
+    /// Returns an item for each set with this prefix that has revoked shards: those that are stuck, if there are any.
+    pub(crate) fn stuck(&self, prefix: &str, now: ClusterTime) -> impl Iterator<Item = Option<StuckShards>> {
+        let with_prefix = move |purpose| {
+            let later = self.revocations.range(SetId::new(purpose, prefix)..);
+            later.take_while(move |(id, _)| id.purpose == purpose && id.name.starts_with(prefix))
+        };
+        SetPurpose::ALL.into_iter().flat_map(with_prefix).map(move |(id, times)| self.stuck_in(id, times, now))
+    }
+
+    fn stuck_in(&self, id: &SetId, times: &Revocations, now: ClusterTime) -> Option<StuckShards> {
+        let overdue = || times.0.iter().filter(|(_, since)| **since + RELEASE_MAX <= now);
+        let (fence, since) = overdue().min_by_key(|(_, since)| **since)?;
+        let (member, grant) = self.sets.get(id)?.grants().find(|(_, grant)| grant.fence == *fence)?;
+        Some(StuckShards {
+            set: id.clone(),
+            count: overdue().count() as u32,
+            shard: grant.shard,
+            ago: Duration::from_millis(now.0.saturating_sub(since.0)),
+            session: member.session,
+            holder: member.value.clone(),
+        })
+    }
+
+    /// Adds the times of a set from a snapshot image. Returns false if they are invalid or a duplicate.
+    pub(crate) fn restore_revocations(&mut self, id: &SetId, times: Revocations) -> bool {
+        let fits = |set: &Arc<ShardSet>| {
+            set.revoked().count() == times.0.len() && set.revoked().all(|fence| times.0.contains_key(&fence))
+        };
+        self.sets.get(id).is_some_and(fits) && self.revocations.insert(id, times).is_none()
+    }
+}
+
+impl ShardSet {
+    fn revoked(&self) -> impl Iterator<Item = Fence> {
+        self.grants().filter(|(_, grant)| grant.is_revoked).map(|(_, grant)| grant.fence)
+    }
+}
+
+impl Row for Revocations {
+    type Key = SetId;
+
+    const TAG: Tag = Tag::Revocations;
+
+    /// A revocation cannot be refused, so it counts as a part of its shard.
+    fn weight(&self, _: &SetId) -> u64 {
+        0
+    }
+}
+
+/// The time after which a revoked shard counts as stuck. An orderly stop takes seconds.
+const RELEASE_MAX: Duration = Duration::from_secs(60);

@@ -1,0 +1,51 @@
+//! The reserve of node sessions. A node needs a session to get a vote, and workers take every place that becomes free
+//! in a full cluster. So voters and their successors may exceed the limits of nodes and offers (F39).
+//!
+//! # Invariants
+//!
+//! * The first half of the reserve is for any node that may vote, while a seat has no node with a session.
+//! * The second half is for voters and promoted nodes. So an operator can help if unfit nodes have filled the first.
+//! * A node with a session can always restart with an offer of the same size.
+
+use std::time::Duration;
+
+use crate::bounds::MAX_NODES;
+use crate::compat::joins::has_voter_reserve;
+use crate::nodes::Run;
+use crate::types::NodeId;
+use crate::{MAX_VOTERS, Refused, State};
+
+impl State {
+    /// Refuses the process of a node that is invalid, or for which there is no room.
+    pub(crate) fn check_node(&self, run: &Run, ttl: Duration) -> Result<(), Refused> {
+        match self.nodes.check(run, ttl, self.most_offered()) {
+            Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
+                let halves = self.reserve_halves(run);
+                let most_offered = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
+                self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, most_offered).or(Err(full))
+            }
+            checked => checked,
+        }
+    }
+
+    /// Returns the number of halves of the reserve that this process may use.
+    fn reserve_halves(&self, run: &Run) -> usize {
+        let wished = self.roster.wished();
+        if wished.contains(&run.node) {
+            return 2;
+        }
+        let is_willing = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
+        let is_seat_open = wished.into_iter().filter(is_willing).count() < usize::from(self.roster.target);
+        let is_barred = run.offer.never_votes || self.is_worker(run.node) || self.roster.excluded.contains(&run.node);
+        usize::from(is_seat_open && !is_barred)
+    }
+}
+
+/// The greatest number of node sessions, including the reserve.
+pub const MAX_NODE_SESSIONS: usize = MAX_NODES + 2 * HALF_NODES;
+
+/// The number of sessions in each half of the reserve.
+const HALF_NODES: usize = MAX_VOTERS;
+
+/// The size of the offers in each half, in bytes. The largest offer fits.
+const HALF_BYTES: usize = 512 * 1024;

@@ -1,0 +1,133 @@
+//! Succession: the state of a lost cluster becomes the first state of a new one, in a recovery or a restoration.
+//!
+//! The state lacks the last writes of the lost cluster. So a client may believe in a lock that the state does not know,
+//! and must not be allowed to continue with its session. The opposite happens, too: a client that the state knows as a
+//! holder may still work, until its session has ended by its own clock. Therefore each session gets a new id, which no
+//! client knows, and expires under that id.
+//!
+//! # Invariants
+//!
+//! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in
+//!   `docs/internals/rules.md`).
+//! * No outside worker can resume its session. Its attempts keep their permits until that has expired.
+//! * A right that was held stays held, under its fence, for the time to live of its session.
+//! * Work that may run at most once, and that the lost cluster may have done, waits for an operator (F34).
+//! * So do the undo tasks and the at-most-once children of its workflows (W15).
+
+use std::collections::BTreeMap;
+
+use super::joins::Joins;
+use super::tasks::Doubt;
+use super::{OpenSession, Roster, SessionView, State};
+use crate::types::{NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
+
+/// The amounts of work that may run at most once, and that a cluster may have done after one of its states.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct InDoubt {
+    /// Pending tasks, also those that undo steps. A successor holds them.
+    pub waiting: u64,
+    /// Assigned tasks. They end as lost.
+    pub running: u64,
+    /// Undo records. Their tasks are held.
+    pub undo_records: u64,
+    /// Dead tasks without a replay. Their replays are held.
+    pub dead: u64,
+    /// Schedules. The tasks of their missed dates are held.
+    pub schedules: u64,
+}
+
+impl State {
+    /// Counts the work that a successor of this state does not start by itself. Visits all tasks.
+    #[must_use]
+    pub fn in_doubt(&self) -> InDoubt {
+        let mut found = InDoubt { schedules: self.schedules.at_most_once().count() as u64, ..InDoubt::default() };
+        for (_, doubt) in self.tasks.doubts_of_successor() {
+            match doubt {
+                Doubt::Start => found.waiting += 1,
+                Doubt::Attempt => found.running += 1,
+                Doubt::Undo => found.undo_records += 1,
+                Doubt::Replay => found.dead += 1,
+                Doubt::AllSteps | Doubt::Steps => {}
+            }
+        }
+        found
+    }
+
+    /// Counts the unfinished workflows that have begun, by kind. Returns `None` if no task can come to further steps.
+    #[must_use]
+    pub fn workflows_in_doubt(&self) -> Option<BTreeMap<String, u64>> {
+        self.tasks.may_take_steps().then(|| self.tasks.open_workflows())
+    }
+
+    /// Returns the version with which a successor begins. An older build would start the work that is in doubt.
+    #[must_use]
+    pub fn successor_version(&self) -> Version {
+        if self.tasks.may_take_steps() {
+            self.version.max(Version::V9)
+        } else if self.in_doubt() == InDoubt::default() {
+            self.version
+        } else {
+            self.version.max(Version::V8)
+        }
+    }
+
+    /// Turns the state of a lost cluster into the first state of its successor.
+    ///
+    /// The successor has one voter and wants as many as the lost cluster did. The lost cluster may have used more
+    /// revisions and task ids than the known ones, so `above` chooses the number that follows the last known one.
+    #[doc(hidden)]
+    pub fn succeed(&mut self, voter: NodeId, above: impl Fn(u64) -> u64) {
+        let newest_session = SessionId::from(self.revision);
+        self.revision = Revision(above(self.revision.0));
+        self.tasks.pass_over(|last| TaskId(above(last.0)));
+        while let Some(session) = self.oldest_session().filter(|session| session.id <= newest_session) {
+            self.abandon(session);
+        }
+        self.abandon_outside();
+        self.record_doubts();
+        self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
+        self.former_voters = super::FormerVoters::default();
+        self.roster.found(&[voter], self.roster.target);
+        // Nodes of the lost cluster cannot be in the new one with their old data.
+        self.joins = Joins::default();
+        self.pauses.forget_workers();
+        self.review_offers();
+        self.next_expiry = self.upcoming();
+    }
+
+    fn record_doubts(&mut self) {
+        let version = self.successor_version();
+        if self.tasks.may_take_steps() {
+            self.tasks.inherit_workflows();
+        }
+        while self.version < version {
+            self.raise(self.version.next()).expect("it is the next version");
+        }
+        for (task, doubt) in self.tasks.doubts_of_successor().collect::<Vec<_>>() {
+            if self.tasks.add_doubt(task, doubt) && doubt == Doubt::Start {
+                // No date waits for a held task.
+                self.schedules.on_end(task);
+            }
+        }
+        for name in self.schedules.at_most_once().cloned().collect::<Vec<_>>() {
+            self.schedules.inherit(&name, self.time);
+        }
+    }
+
+    fn oldest_session(&self) -> Option<SessionView> {
+        self.clients.page(SessionId(0), 1, self.time, |_| (0, 0)).pop()
+    }
+
+    /// Ends a session for its client. Its keys and grants pass to a new session that has no client.
+    fn abandon(&mut self, SessionView { id, ttl, about, .. }: SessionView) {
+        self.clients.close(id);
+        self.passwords.remove(id);
+        self.revision = self.revision.next();
+        let successor = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
+        self.keys.transfer(id, successor);
+        self.actors.holdovers.transfer(id, successor);
+        self.rights.transfer(id, successor, &mut self.revision);
+    }
+}

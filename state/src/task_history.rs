@@ -1,0 +1,291 @@
+//! The task history: short records of ended tasks, which each node with the log keeps outside the replicated state.
+//!
+//! # Invariants
+//!
+//! * Each end has a serial number, which is the same on all nodes and one greater than that of the end before. Only a
+//!   recovery or a restoration leaves numbers out (D28 in `docs/internals/rules.md`). So a node knows which ends it has
+//!   stored and which it has missed, and a search can continue at another node.
+
+#![allow(clippy::too_many_arguments, reason = "the facts that all tasks have are cheaper as required fields")]
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::TaskStage;
+use crate::numbered::numbered;
+use crate::text::plain;
+use crate::types::{NodeId, TaskId, UnixTime};
+
+numbered! {
+    /// A task in the history. Its dates are missing if the cluster did not know them.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct PastTask {
+        /// The position of its end among the ends of all tasks.
+        pub serial: u64,
+        /// The task's id.
+        pub id: TaskId,
+        /// Its kind.
+        pub kind: String,
+        /// Its outcome.
+        pub stage: TaskStage,
+        /// The number of its attempts.
+        pub attempts: u32,
+        /// The date of its submission.
+        pub submitted: Option<UnixTime>,
+        /// The start of the attempt with which it ended. `None` if it ended while it waited.
+        pub started: Option<UnixTime>,
+        /// The date of its end.
+        pub ended: Option<UnixTime>,
+        /// The name of the worker of that attempt, or its id if the name is unknown.
+        pub worker: Option<String>,
+        /// The first 256 bytes of its command or input.
+        pub input: Bytes,
+    } and {
+        /// The schedule that has submitted it.
+        1, V8 => pub schedule: Option<String>,
+        /// The name of its job, and its number there.
+        2, V8 => pub job: Option<(String, u64)>,
+        /// The exit code of its command.
+        3, V8 => pub exit_code: Option<i32>,
+        /// The first 256 bytes of the reason why it failed or was cancelled.
+        4, V8 => pub message: String,
+        /// The last 1,024 bytes of its error: of stderr, of a traceback, or of a long message.
+        5, V8 => pub error: String,
+        /// The once key with which its work was submitted, unless a client has drawn it at random.
+        6, V9 => pub key: Option<String>,
+        /// The node that has the log of its last attempt.
+        7, V9 => pub node: Option<NodeId>,
+        /// The task of whose step it is a child.
+        8, V9 => pub parent: Option<TaskId>,
+        /// True if its steps had children at its end.
+        9, V9 => pub has_children: bool,
+    }
+}
+
+numbered! {
+    /// A search in the task history. All given conditions must hold.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct HistorySearch {
+        /// The greatest number of tasks in the answer.
+        pub limit: u32,
+    } and {
+        /// The [`HistoryPage::next`] of the previous page.
+        1, V8 => pub before: Option<u64>,
+        /// Only this task.
+        2, V8 => pub task: Option<TaskId>,
+        /// Only tasks of this job.
+        3, V8 => pub job: Option<String>,
+        /// Only runs of this schedule.
+        4, V8 => pub schedule: Option<String>,
+        /// Only tasks of this kind.
+        5, V8 => pub kind: Option<String>,
+        /// Only tasks whose kind begins with this.
+        6, V8 => pub prefix: String,
+        /// Only tasks with one of these outcomes; an empty list means all.
+        7, V8 => pub stages: Vec<TaskStage>,
+        /// Only tasks that ended at this date or later.
+        8, V8 => pub since: Option<UnixTime>,
+        /// Only tasks that ended before this date.
+        9, V8 => pub until: Option<UnixTime>,
+        /// Only tasks that were submitted with this once key, and their replays.
+        10, V9 => pub key: Option<String>,
+        /// Only tasks whose [`PastTask::input`] contains this text.
+        11, V9 => pub command: Option<String>,
+        /// Only the children of this task's steps.
+        12, V9 => pub parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        13, V9 => pub roots: bool,
+    }
+}
+
+numbered! {
+    /// A part of the task history of one node.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct HistoryPage {
+        /// The tasks, the last end first.
+        pub tasks: Vec<PastTask>,
+        /// The periods of this page in which tasks may be missing, the last first.
+        pub gaps: Vec<HistoryGap>,
+        /// The value of [`HistorySearch::before`] for the next page, if there may be more.
+        pub next: Option<u64>,
+    } and {
+        /// The node that has answered.
+        1, V8 => pub node: NodeId,
+    }
+}
+
+/// A period of which a node's history lacks tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HistoryGap {
+    /// The reason.
+    pub cause: GapCause,
+    /// Its beginning. `None` if it includes all earlier times.
+    pub from: Option<UnixTime>,
+    /// Its end. `None` if it lasts.
+    pub until: Option<UnixTime>,
+}
+
+/// The reason for a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum GapCause {
+    /// The node keeps no history.
+    Off,
+    /// The node began its history later: it has joined, was upgraded, or was restored from a backup.
+    Earlier,
+    /// The files were removed.
+    Removed,
+    /// An earlier process of the node has not written the tasks, and the log no longer had them.
+    Restart,
+    /// The node has received a snapshot instead of the entries.
+    Snapshot,
+    /// The cluster was recovered from the loss of its quorum.
+    Recovery,
+    /// Tasks ended faster than the node could write them.
+    Overload,
+    /// The node could not use its files.
+    Disk,
+    /// A file is damaged.
+    Damage,
+}
+
+/// A position in the order of all ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Mark {
+    /// The serial number of the last end, or zero.
+    pub serial: u64,
+    /// A date at which that was the last end.
+    pub date: Option<UnixTime>,
+}
+
+/// A task that has just ended. It shares its input and output with the state, so the replica copies neither.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Ending {
+    /// The task, with its whole input and message, and without its error.
+    pub task: PastTask,
+    /// The output of the attempt with which it failed.
+    pub output: Bytes,
+}
+
+impl PastTask {
+    /// Returns the time of the attempt with which the task ended, in milliseconds.
+    #[must_use]
+    pub fn duration_ms(&self) -> Option<u64> {
+        Some(self.ended?.0.saturating_sub(self.started?.0))
+    }
+}
+
+impl From<&PastTask> for Mark {
+    fn from(task: &PastTask) -> Self {
+        Self { serial: task.serial, date: task.ended }
+    }
+}
+
+impl Ending {
+    /// Cuts the input and the texts to the lengths that the history keeps. The texts lose their escape sequences first.
+    pub fn abridge(&mut self) -> &PastTask {
+        let Self { task, output } = self;
+        let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(END_MAX))..].to_owned();
+        if !task.message.is_empty() {
+            task.message = plain(&task.message).into_owned();
+        }
+        if !output.is_empty() {
+            let last = String::from_utf8_lossy(&output[output.len().saturating_sub(RAW_END_MAX)..]);
+            task.error = end_of(plain(&last).trim_ascii_end());
+        } else if task.message.len() > BEGINNING_MAX {
+            task.error = end_of(&task.message);
+        }
+        task.message.truncate(task.message.floor_char_boundary(BEGINNING_MAX));
+        task.input.truncate(BEGINNING_MAX);
+        task
+    }
+}
+
+impl HistorySearch {
+    /// Returns true if a task meets the conditions.
+    #[must_use]
+    pub fn accepts(&self, task: &PastTask) -> bool {
+        let fits = |wanted: &Option<String>, name: Option<&String>| wanted.is_none() || wanted.as_ref() == name;
+        self.before.is_none_or(|before| task.serial < before)
+            && self.task.is_none_or(|id| id == task.id)
+            && fits(&self.job, task.job.as_ref().map(|(name, _)| name))
+            && fits(&self.schedule, task.schedule.as_ref())
+            && fits(&self.key, task.key.as_ref())
+            && fits(&self.kind, Some(&task.kind))
+            && task.kind.starts_with(&self.prefix)
+            && (self.stages.is_empty() || self.stages.contains(&task.stage))
+            && self.overlaps(task.ended, task.ended)
+            && (self.parent.is_none() || self.parent == task.parent)
+            && (!self.roots || task.parent.is_none())
+            && self.command.as_deref().is_none_or(|text| String::from_utf8_lossy(&task.input).contains(text))
+    }
+
+    /// Returns true if the period of the search has one of the dates from `first` to `last`. An unknown date counts as
+    /// earlier than all others.
+    #[must_use]
+    pub fn overlaps(&self, first: Option<UnixTime>, last: Option<UnixTime>) -> bool {
+        self.since <= last && (self.until.is_none() || first < self.until)
+    }
+
+    /// Returns the names in the conditions, without the once key.
+    #[doc(hidden)]
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.job.iter().chain(&self.schedule).chain(&self.kind).chain([&self.prefix])
+    }
+}
+
+impl HistoryPage {
+    /// Returns the answer of a node that has no history to search.
+    #[must_use]
+    pub fn missing(cause: GapCause) -> Self {
+        Self::new(Vec::new(), vec![HistoryGap::new(cause, None, None)], None)
+    }
+}
+
+impl HistoryGap {
+    /// Creates a gap.
+    #[must_use]
+    pub fn new(cause: GapCause, from: Option<UnixTime>, until: Option<UnixTime>) -> Self {
+        Self { cause, from, until }
+    }
+}
+
+/// The kept length of an input and of a message, in bytes.
+const BEGINNING_MAX: usize = 256;
+
+/// The kept length of an error, in bytes: about a dozen lines.
+const END_MAX: usize = 1_024;
+
+/// The part of an output in which its error is sought, in bytes. Colours and progress bars may take most of it.
+const RAW_END_MAX: usize = 64 * END_MAX;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn abridged(message: &str, output: impl Into<Bytes>) -> PastTask {
+        let input = vec![0; 1_000].into();
+        let task = PastTask::new(1, TaskId(1), "a".into(), TaskStage::Failed, 1, None, None, None, None, input);
+        Ending { task: PastTask { message: message.into(), ..task }, output: output.into() }.abridge().clone()
+    }
+
+    #[test]
+    fn a_message_keeps_its_beginning_and_an_error_its_end() {
+        let long = format!("first{}last!", "€".repeat(1_000));
+        for task in [abridged(&long, ""), abridged("first", format!("{long}\n"))] {
+            assert!(task.message.starts_with("first") && task.message.len() <= BEGINNING_MAX);
+            assert!(task.error.starts_with('€') && task.error.ends_with("last!") && task.error.len() <= END_MAX);
+            assert_eq!(task.input.len(), BEGINNING_MAX);
+        }
+        assert_eq!(abridged("short", "").error, "");
+        assert!(abridged("binary", vec![0xff_u8; 5_000]).error.len() <= END_MAX);
+    }
+
+    #[test]
+    fn colours_are_removed_before_the_cut() {
+        let red = "\x1b[1;31mno\x1b[0m".repeat(100);
+        let task = abridged(&red, format!("{red}\n\x1b[0m"));
+        assert_eq!((task.message, task.error), ("no".repeat(100), "no".repeat(100)));
+    }
+}

@@ -1,0 +1,43 @@
+//! The hashes by which replicas compare their tasks.
+
+use crate::digest::{Tag, fingerprint};
+use crate::tasks::Tasks;
+use crate::version::Version;
+
+impl Tasks {
+    /// Returns the hash of all records.
+    pub fn digest(&self) -> u64 {
+        let parts = [
+            self.plans.digest(),
+            self.pins.digest(),
+            self.undo.digest(),
+            self.permits.digest(),
+            self.stopping.digest(),
+            self.unmet.digest(),
+            self.runners.digest(),
+            self.reports.digest(),
+            self.doubts.digest(),
+            self.acknowledged.digest(),
+            self.erased.digest(),
+            self.lineages.digest(),
+            self.jobs.digest(),
+            self.workflows.digest(),
+        ];
+        parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
+    }
+
+    /// Returns the hash without the date, the marks and the links that a restored cluster may have anew. Backups of
+    /// version 3 have the date in their hash.
+    pub(crate) fn lasting_digest(&self) -> u64 {
+        let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
+        self.digest()
+            .wrapping_sub(date)
+            .wrapping_sub(self.doubts.succession_digest())
+            .wrapping_sub(self.lineages.digest())
+    }
+
+    /// Returns the hash of the last task id and of all counts.
+    pub(crate) fn head(&self) -> u64 {
+        fingerprint(Tag::Head, &(self.records.last_id(), self.records.counts()))
+    }
+}

@@ -1,0 +1,93 @@
+//! The tasks in a snapshot image: first their records, and then the rows of the features.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::bounds::MAX_KEY;
+use crate::image::{Entry, Item};
+use crate::tasks::{Record, StoredTask, Tasks, Totals};
+use crate::{PackedOptions, TaskDefinition};
+
+impl Tasks {
+    /// Returns the numbers that cannot be computed from the records.
+    pub(crate) fn totals(&self) -> Totals {
+        self.records.totals()
+    }
+
+    /// Returns all tasks as records of a snapshot image, then their plans and undo records, and then the limits.
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        let tasks = self.records.into_stored().flat_map(|stored| {
+            let (payload, task) = match stored {
+                StoredTask::Packed(task) => (None, Entry::PackedTask(task)),
+                StoredTask::Whole(record) => {
+                    let (payload, record) = record.parts();
+                    let item = match record.options.clone() {
+                        options if options.is_empty() => Item::Task(record),
+                        options => Item::TaskWith(record, options),
+                    };
+                    (payload, Entry::Item(item))
+                }
+            };
+            payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
+        });
+        let plans = self.stopping.into_items().chain(self.workflows.into_items());
+        let plans = plans.chain(self.jobs.into_items()).chain(self.plans.into_items());
+        let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
+        let plans = plans
+            .chain(self.reports.into_items())
+            .chain(self.doubts.into_items())
+            .chain(self.acknowledged.into_items())
+            .chain(self.lineages.into_items())
+            .chain(self.erased.into_items())
+            .chain(self.pins.into_items());
+        tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
+    }
+
+    /// Takes over the numbers that cannot be computed from the records, from a snapshot image.
+    pub(crate) fn restore_totals(&mut self, totals: Totals) {
+        self.records.restore_totals(totals);
+    }
+
+    /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
+    pub(crate) fn restore(&mut self, record: Arc<Record>, options: PackedOptions, payload: Option<Bytes>) -> bool {
+        let mut record = Arc::unwrap_or_clone(record);
+        record.options = options;
+        let is_sound = record.restore(payload);
+        let id = record.id();
+        let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
+        let is_known = id > self.records.last_id() || self.records.contains_key(&id);
+        // A plan comes after all tasks, because its effect depends on the tasks that have ended.
+        is_sound && !has_long_key && !is_known && self.plans.is_empty() && self.enter(record)
+    }
+
+    /// Adds the row of a feature. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(crate) fn restore_row(&mut self, item: Item) -> bool {
+        match item {
+            Item::Runner(attempt, runner) => self.restore_runner(attempt, runner),
+            Item::Checkpoint(task, revision, value) => self.restore_checkpoint(task, revision, value),
+            Item::Progress(task, progress) => self.restore_progress(task, progress),
+            Item::Notes(task, notes) => self.restore_notes(task, notes),
+            Item::Plan(task, conditions, after) => self.restore_plan(task, conditions, &after),
+            Item::Date(ahead_ms) => self.restore_date(ahead_ms),
+            Item::Undoing(task, undoing) => self.restore_undoing(task, undoing),
+            Item::Undo(task, number, spec) => self.restore_undo(task, number, TaskDefinition::verbatim(spec).into()),
+            Item::UndoRecord(task, number, undo) => self.restore_undo(task, number, undo),
+            Item::Limit(name, limit, window) => self.restore_limit(&name, limit, window),
+            Item::LimitedTask(task, limited) => self.restore_limited(task, limited, None),
+            Item::SeatedTask(task, limited, seat) => self.restore_limited(task, limited, Some(seat)),
+            Item::PermitClaim(task) => self.permits.restore_claim(task),
+            Item::Acknowledged(task) => self.add_acknowledged(task),
+            Item::Pin(follower, task) => self.pin(follower, task),
+            Item::SpentKey(task, key, end) => self.add_spent_key(task, key, end),
+            Item::Doubt(task, doubt) => self.add_doubt(task, doubt),
+            Item::Workflow(item) => self.restore_workflow(item),
+            Item::Job(item) => self.restore_job(item),
+            Item::Stopping(stopping) => self.restore_stopping(stopping),
+            Item::Unmet(task, unmet) => self.restore_unmet(task, unmet),
+            Item::Successor(task, next) => self.add_successor(task, next),
+            Item::Erased(number, first, last) => self.restore_erased(number, first, last),
+            _ => false,
+        }
+    }
+}

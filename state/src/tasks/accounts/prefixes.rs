@@ -1,0 +1,39 @@
+//! The sizes that tasks and jobs count for in the quotas of prefixes.
+
+use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
+use crate::tasks::{Submission, Tasks};
+use crate::{PackedOptions, Refused, TaskDefinition, TaskSpec};
+
+impl Tasks {
+    /// Refuses tasks that exceed the quota of a prefix.
+    pub(crate) fn check_ceilings(
+        &self,
+        Submission { tasks, options, .. }: Submission<'_>,
+        ceilings: Ceilings<'_>,
+    ) -> Result<(), Refused> {
+        let size = |place: u32| options.get(&place).map_or(0, PackedOptions::size);
+        ceilings.check(self, (0..).zip(tasks).map(|(place, spec)| self.growth_by(spec, size(place))))
+    }
+
+    /// Does the same for one task.
+    pub(in crate::tasks) fn check_ceiling(&self, task: &TaskDefinition, ceilings: Ceilings<'_>) -> Result<(), Refused> {
+        ceilings.check(self, std::iter::once_with(|| self.growth_by(&task.spec, task.options.size())))
+    }
+
+    /// Returns the name under which a submitted task counts, and an upper bound of the bytes that it adds.
+    fn growth_by<'a>(&self, spec: &'a TaskSpec, options_size: usize) -> (&'a str, u64) {
+        let bytes = self.records.sizes().weights.of_new(spec) + options_size as u64;
+        (spec.kind.as_str(), if self.is_fresh(spec) { bytes } else { 0 })
+    }
+}
+
+impl Charged for Tasks {
+    fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
+        self.records.count_prefixes(prefixes, |id, stage| self.acknowledged.may_give_way(id, stage));
+        self.jobs.count_prefixes(prefixes);
+    }
+
+    fn taken_by(&self, prefix: &str) -> u64 {
+        self.records.by_prefix().of(prefix) + self.jobs.by_prefix().of(prefix)
+    }
+}

@@ -1,0 +1,94 @@
+//! The sizes that tasks count for in the quota, in the backlog and in a snapshot image.
+
+use std::collections::BTreeSet;
+
+use crate::PackedOptions;
+use crate::bounds::{MAX_BACKLOG, PACKED_BYTES, QUEUE_BYTES, QUEUED_BYTES, Quota, RETURNED_BYTES, TASK_BYTES};
+use crate::tasks::records::stored_task::Weights;
+use crate::tasks::{Submission, TaskSpec, Tasks};
+use crate::version::Version;
+
+impl Tasks {
+    /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
+    /// room.
+    pub(crate) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
+        let fresh = self.weight_of(submission);
+        fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
+    }
+
+    /// Returns the size of the backlog, in bytes.
+    pub(crate) fn backlog(&self) -> u64 {
+        let plans = self.plans.bytes() + self.pins.bytes();
+        self.records.sizes().backlog + self.master_bytes() + plans + self.undo.bytes() + self.permits.backlog()
+    }
+
+    /// Returns the greatest size of the backlog, in bytes.
+    pub(crate) fn backlog_limit(&self, quota: Quota) -> u64 {
+        match self.records.sizes().weights {
+            Weights::First => MAX_BACKLOG,
+            Weights::Current => quota.for_backlog(),
+        }
+    }
+
+    /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
+    pub(in crate::tasks) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+        let bare = self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
+        if options.is_empty() {
+            return bare;
+        }
+        let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
+        let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
+        // Each tenant and each size may need a queue of its own.
+        let queues = fresh().filter_map(PackedOptions::tenant).collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
+        let sizes: BTreeSet<_> = fresh().filter_map(PackedOptions::resources).collect();
+        let queues = queues + sizes.iter().map(|size| QUEUE_BYTES + size.bytes()).sum::<u64>();
+        bare + queues + fresh().map(PackedOptions::size).sum::<usize>() as u64
+    }
+
+    /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
+    fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
+        let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
+        let queues = match self.records.sizes().weights {
+            Weights::First => 0,
+            Weights::Current => self.queues.waiting().bytes_of_new(fresh()),
+        };
+        queues + fresh().map(|spec| self.records.sizes().weights.of_new(spec)).sum::<u64>()
+    }
+
+    /// Returns the size of all tasks, in bytes.
+    pub fn bytes(&self) -> u64 {
+        let plans =
+            self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
+        let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
+        let traces = self.lineages.bytes() + self.erased.bytes();
+        self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + traces + kept
+    }
+
+    /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
+    /// and a copy of each task that has had an attempt.
+    fn master_bytes(&self) -> u64 {
+        match self.records.sizes().weights {
+            Weights::First => 0,
+            Weights::Current => self.queues.waiting().bytes() + RETURNED_BYTES * self.queues.returned().len() as u64,
+        }
+    }
+
+    /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
+    /// record is not included.
+    pub(crate) fn image_bytes(&self) -> u64 {
+        let whole = TASK_BYTES - IMAGE_BYTES;
+        let pending = if self.records.sizes().weights == Weights::First { whole } else { QUEUED_BYTES };
+        let around = self.records.counts().assigned * whole
+            + self.records.counts().pending * pending
+            + self.queues.expiring().len() as u64 * PACKED_BYTES;
+        (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(around) + self.undo.bytes()
+    }
+
+    /// Weighs all records by the rules of a cluster version.
+    pub(crate) fn weigh_for(&mut self, version: Version) {
+        self.records.weigh(Weights::of(version));
+    }
+}
+
+/// Approximate size of an assigned task in a snapshot image in addition to its content, in bytes.
+const IMAGE_BYTES: u64 = 64;

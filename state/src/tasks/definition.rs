@@ -1,0 +1,255 @@
+//! The definition of a task: everything that its submitter decides.
+//!
+//! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
+//! change, so a new fact is one more field of [`Options`].
+
+pub(crate) mod changes;
+pub(crate) mod gpus;
+pub(crate) mod hook;
+pub(crate) mod once_keys;
+pub(crate) mod owners;
+pub(crate) mod packed_options;
+pub(crate) mod parents;
+pub(crate) mod policy;
+pub(crate) mod requirements;
+pub(crate) mod resources;
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::gpus::GpuSet;
+use self::hook::{FailureNotice, PackedHook};
+use self::owners::Owner;
+use self::packed_options::PackedOptions;
+use self::parents::{Depth, Parent};
+use self::policy::PolicyChoices;
+use self::resources::Resources;
+use crate::answer::require;
+use crate::bounds::{
+    MAX_HEADER_BYTES, MAX_HEADER_NAME, MAX_HEADERS, MAX_KIND, STANDARD_KEEP, check_key, check_size, check_spec,
+};
+use crate::numbered::{Numbered as _, numbered};
+use crate::types::{SessionId, TaskId, UnixTime};
+use crate::{
+    ChildKey, Delivery, JobMembership, Refusal, RefusalCode, Refused, Resumed, TaskLimits, TaskPlan, TaskSpec,
+    replay_key,
+};
+
+/// A task as its submitter defines it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TaskDefinition {
+    /// The kind, the input and the rules for attempts.
+    pub spec: TaskSpec,
+    /// The times, tasks and limits for which it waits.
+    pub plan: TaskPlan,
+    /// All further facts.
+    pub options: Options,
+}
+
+numbered! {
+    /// The options of a task.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct Options {} and {
+        /// Its tenant. At equal priority, the tenant that holds least goes first.
+        1, V4 => pub tenant: Option<String>,
+        /// The trace of its submission, as the header `traceparent` has it.
+        2, V4 => pub trace: Option<String>,
+        /// The session with which it ends.
+        3, V4 => pub attached_to: Option<SessionId>,
+        /// The dead task that it replays.
+        4, V4 => pub replay_of: Option<TaskId>,
+        /// The header `tracestate` of its trace.
+        5, V5 => pub trace_state: Option<String>,
+        /// True if an operator or its first step has released it from the session of its submitter.
+        6, V8 => pub is_detached: bool,
+        /// The schedule that has submitted it.
+        7, V8 => pub schedule: Option<String>,
+        /// The time for which an attempt goes on after its worker could not renew its session. At most a day.
+        8, V8 => pub survive_outage: Duration,
+        /// The failure for which it runs, if it is the task of a hook.
+        12, V8 => pub hook_for: Option<Box<FailureNotice>>,
+        /// Its job and its number there. Only the state sets it.
+        13, V8 => pub job: Option<JobMembership>,
+        /// Texts by name that each attempt gets. They are shown and removed together with the input.
+        14, V8 => pub headers: BTreeMap<String, String>,
+        /// The date of its schedule for which it runs. A replay runs for the same one.
+        15, V8 => pub planned_at: Option<UnixTime>,
+        /// The choices of its submitter that the spec does not show. [`TaskDefinition::choose`] sets them.
+        16, V8 => pub chosen: Option<Box<PolicyChoices>>,
+        /// The defaults of the worker of its last attempt. Each grant replaces them.
+        17, V8 => pub defaults: Option<Box<PolicyChoices>>,
+        /// The attempt that has submitted it.
+        20, V8 => pub parent: Option<Parent>,
+        /// Its depth below tasks that may wait for it. Only the state sets it.
+        21, V8 => pub depth: Depth,
+        /// The amounts that each attempt takes of its worker, beside its slot.
+        22, V8 => pub resources: Resources,
+        /// True if an attempt has changed a step of it, or if it has taken steps over. Otherwise an attempt need not
+        /// read any. The state sets it.
+        23, V8 => pub has_steps: bool,
+        /// The task whose keys its steps have, if it replays that one or has its retired once key. The state sets it.
+        24, V8 => pub resumes: Option<Box<Resumed>>,
+        /// True if a step of its parent owns its job. The state sets it.
+        25, V8 => pub is_child: bool,
+        /// The once key of its attempts, if it is a child. The state sets it.
+        26, V8 => pub child_key: Option<Box<ChildKey>>,
+        /// True if it is the undo task of a step, or replays one. The state sets it.
+        27, V8 => pub undoes_step: bool,
+        /// The schedule whose run it replays, directly or through other replays. The state sets it.
+        28, V8 => pub replayed_schedule: Option<String>,
+        /// The first step that a replay runs again, whatever its outcome was. The state does not store it.
+        29, V9 => pub from_step: Option<String>,
+        /// The number of earlier tasks with its once key whose steps were undone. The keys of its steps include it.
+        /// The state sets it.
+        30, V9 => pub key_round: u32,
+        /// The first task of its work, if it is a replay or a retry. The state sets it.
+        31, V9 => pub origin: Option<Box<Resumed>>,
+        /// True if its record has outlasted its `keep` time and its once key (D46). The state sets it.
+        32, V9 => pub is_lingering: bool,
+        /// True if its submitter has chosen the standard `keep` time. [`TaskDefinition::choose_keep`] sets it.
+        33, V9 => pub has_chosen_keep: bool,
+        /// The task that the state submits if this one fails for good or is lost.
+        34, V9 => pub on_failure: Option<PackedHook>,
+        /// The number of times that it has begun anew. The keys of its steps include it. The state sets it.
+        35, V9 => pub restarts: u32,
+        /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
+        36, V9 => pub is_patient: bool,
+        /// True if it is a run of a schedule that had begun when a restart removed its steps (W13). The state sets it.
+        37, V9 => pub is_begun_run: bool,
+        /// The GPUs that the grants of its last attempts have named, by their numbers. The state sets it.
+        40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
+        /// The beginning of the words of a done command, in JSON (D53). The state sets it, and no answer has it here.
+        41, V9 => pub input_start: Option<Box<[u8]>>,
+    }
+}
+
+impl TaskDefinition {
+    /// Converts the public types.
+    #[must_use]
+    pub fn new(spec: TaskSpec, plan: TaskPlan) -> Self {
+        Self { spec, plan, options: Options::new() }.lifted()
+    }
+
+    /// Returns the replay of a dead task with this definition. It has the options of the work.
+    #[must_use]
+    pub fn into_replay(self, dead: TaskId) -> Self {
+        let options = Options { replay_of: Some(dead), ..self.options.up_to(Owner::Work) };
+        Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
+    }
+
+    /// Sets the time for which the record stays after the end, also if the task is dead.
+    pub fn choose_keep(&mut self, keep: Duration) {
+        (self.spec.keep, self.options.has_chosen_keep) = (keep, keep == STANDARD_KEEP);
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.spec.size() + self.plan.size() + self.options.size()
+    }
+
+    /// Removes the input and the headers, also those of the hook, for a reader that must not see them.
+    pub(crate) fn clear_input(&mut self) {
+        self.spec.payload.clear();
+        self.options.headers.clear();
+        self.options.on_failure.iter_mut().for_each(|hook| hook.edit(Self::clear_input));
+    }
+
+    /// Refuses a task that no cluster would record.
+    ///
+    /// # Errors
+    ///
+    /// [`Refused`] for the first value that is invalid or too large.
+    pub fn check(&self) -> Result<(), Refused> {
+        check_spec(&self.spec)?;
+        self.plan.limits.check()?;
+        let options = PackedOptions::from(self.options.clone());
+        check_no_claims(&options)?;
+        require(self.options.from_step.is_none() || self.options.replay_of.is_some(), RefusalCode::CLAIMED_STEPS, 0)?;
+        check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
+        options.check()
+    }
+}
+
+impl From<TaskSpec> for TaskDefinition {
+    fn from(spec: TaskSpec) -> Self {
+        Self::new(spec, TaskPlan::default())
+    }
+}
+
+impl Options {
+    /// Returns true if no option is set.
+    pub(crate) fn is_empty(&self) -> bool {
+        static NONE: LazyLock<Options> = LazyLock::new(Options::new);
+        *self == *NONE
+    }
+
+    /// Returns an upper bound of the size in any encoding, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        if self.is_empty() { 0 } else { PackedOptions::from(self.clone()).size() }
+    }
+
+    /// Refuses invalid values. [`PackedOptions::check`] has the rules for the first five fields, and calls this.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        check_headers(&self.headers)?;
+        self.resources.check()?;
+        self.resumes
+            .iter()
+            .chain(&self.origin)
+            .filter_map(|first| first.once_key.as_deref())
+            .try_for_each(check_key)?;
+        self.hook_for.as_deref().map_or(Ok(()), FailureNotice::check)?;
+        require(self.hook_for.is_none() || self.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
+        self.on_failure.iter().try_for_each(PackedHook::check)?;
+        self.chosen.iter().chain(&self.defaults).try_for_each(|choices| choices.check())?;
+        if self.survive_outage > MAX_OUTAGE {
+            return Err(Refusal::new(RefusalCode::LONG_OUTAGE).into());
+        }
+        self.schedule
+            .iter()
+            .chain(&self.replayed_schedule)
+            .chain(&self.from_step)
+            .try_for_each(|name| check_size(name.len(), MAX_KIND))
+    }
+}
+
+/// Returns the size of all names and values, in bytes.
+#[must_use]
+pub fn header_bytes(headers: &BTreeMap<String, String>) -> usize {
+    headers.iter().map(|(name, value)| name.len() + value.len()).sum()
+}
+
+pub(super) fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refused> {
+    let refuse = |code, number: usize| Err(Refusal { number: number as u64, ..Refusal::new(code) }.into());
+    if headers.len() > MAX_HEADERS {
+        return refuse(RefusalCode::MANY_HEADERS, headers.len());
+    }
+    if let Some(name) = headers.keys().find(|name| !(1..=MAX_HEADER_NAME).contains(&name.len())) {
+        return refuse(RefusalCode::HEADER_NAME, name.len());
+    }
+    let bytes = header_bytes(headers);
+    if bytes > MAX_HEADER_BYTES { refuse(RefusalCode::LARGE_HEADERS, bytes) } else { Ok(()) }
+}
+
+/// Refuses a task that survives outages, if its attempts must stop before their session ends (D26).
+pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&TaskPlan>) -> Result<(), Refused> {
+    let has_limits = || plan.is_some_and(|plan| plan.limits != TaskLimits::default());
+    if !outage.is_zero() && (spec.delivery == Delivery::AtMostOnce || has_limits()) {
+        return Err(Refusal::new(RefusalCode::EXCLUSIVE_SURVIVOR).into());
+    }
+    Ok(())
+}
+
+/// Refuses a task of a client that has an option of the state.
+pub(super) fn check_no_claims(options: &PackedOptions) -> Result<(), Refused> {
+    require(options.job().is_none(), RefusalCode::JOB_TASK, 0)?;
+    require(!options.has_facts_of_state(), RefusalCode::CLAIMED_STEPS, 0)
+}
+
+/// The longest outage that a task may ask to survive.
+const MAX_OUTAGE: Duration = Duration::from_secs(24 * 3600);

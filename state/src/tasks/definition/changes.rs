@@ -1,0 +1,165 @@
+//! The differences between a task that runs again and the one that it repeats.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::answer::require;
+use crate::bounds::{LABEL_BYTES, MAX_HEADERS, MAX_LABELS, check_size};
+use crate::numbered::{Numbered as _, numbered};
+use crate::{Jitter, PolicyChoices, RefusalCode, Refused, Resources, TaskDefinition};
+
+numbered! {
+    /// New options for a replay or a retry. Those that it does not name stay as they are.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct TaskChanges {} and {
+        /// Amounts by name. Zero removes one.
+        1, V9 => pub resources: BTreeMap<String, u64>,
+        /// The retries, their pauses and the time limit.
+        2, V9 => pub policy: PolicyChoices,
+        /// The priority.
+        3, V9 => pub priority: Option<i32>,
+        /// The labels that a worker must have. `None` removes one.
+        4, V9 => pub needs: BTreeMap<String, Option<String>>,
+        /// The headers. `None` removes one.
+        5, V9 => pub headers: BTreeMap<String, Option<String>>,
+        /// The tenant.
+        6, V9 => pub tenant: Option<String>,
+        /// The time for which the record stays.
+        7, V9 => pub keep: Option<Duration>,
+    }
+}
+
+impl TaskChanges {
+    /// Sets the number of retries after failed attempts.
+    #[must_use]
+    pub fn retries(mut self, retries: u32) -> Self {
+        self.policy.retries = Some(retries);
+        self
+    }
+
+    /// Sets the time limit of one attempt. Zero removes it.
+    #[must_use]
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.policy.timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the pause before the first retry.
+    #[must_use]
+    pub fn backoff(mut self, backoff: Duration) -> Self {
+        self.policy.backoff = Some(backoff);
+        self
+    }
+
+    /// Sets the longest pause before a retry.
+    #[must_use]
+    pub fn backoff_max(mut self, longest: Duration) -> Self {
+        self.policy.backoff_max = Some(longest);
+        self
+    }
+
+    /// Sets the random part of that pause.
+    #[must_use]
+    pub fn jitter(mut self, jitter: Jitter) -> Self {
+        self.policy.jitter = Some(jitter);
+        self
+    }
+
+    /// Sets the priority.
+    #[must_use]
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.priority = Some(priority);
+        self
+    }
+
+    /// Sets amounts, such as `[("memory", 16 << 30)]`. Zero removes one.
+    #[must_use]
+    pub fn resources(mut self, amounts: impl IntoIterator<Item = (impl Into<String>, u64)>) -> Self {
+        self.resources.extend(amounts.into_iter().map(|(name, amount)| (name.into(), amount)));
+        self
+    }
+
+    /// Sets a label that the worker must have.
+    #[must_use]
+    pub fn needs(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.needs.insert(key.into(), Some(value.into()));
+        self
+    }
+
+    /// Removes the need for a label.
+    #[must_use]
+    pub fn without_label(mut self, key: impl Into<String>) -> Self {
+        self.needs.insert(key.into(), None);
+        self
+    }
+
+    /// Sets a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), Some(value.into()));
+        self
+    }
+
+    /// Removes a header.
+    #[must_use]
+    pub fn without_header(mut self, name: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), None);
+        self
+    }
+
+    /// Sets the tenant. An empty name removes it.
+    #[must_use]
+    pub fn tenant(mut self, tenant: impl Into<String>) -> Self {
+        self.tenant = Some(tenant.into());
+        self
+    }
+
+    /// Sets the time for which the record stays after the end.
+    #[must_use]
+    pub fn keep(mut self, keep: Duration) -> Self {
+        self.keep = Some(keep);
+        self
+    }
+
+    /// Changes a definition. The result may be invalid.
+    #[doc(hidden)]
+    pub fn apply_to(&self, task: &mut TaskDefinition) {
+        self.resources.iter().for_each(|(name, amount)| task.options.resources.set(name, *amount));
+        if self.policy != PolicyChoices::new() {
+            task.choose(|chosen| *chosen = self.policy.or(chosen));
+        }
+        task.spec.priority = self.priority.unwrap_or(task.spec.priority);
+        change_texts(&mut task.spec.needs, &self.needs);
+        change_texts(&mut task.options.headers, &self.headers);
+        if let Some(tenant) = &self.tenant {
+            task.options.tenant = (!tenant.is_empty()).then(|| tenant.clone());
+        }
+        if let Some(keep) = self.keep {
+            task.choose_keep(keep);
+        }
+    }
+
+    /// Refuses more changes than those that replace all labels, headers and resources of a task.
+    pub(in crate::tasks) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.policy.check()?;
+        require(self.resources.len() <= 2 * Resources::MAX_NAMES, RefusalCode::MANY_RESOURCES, 0)?;
+        check_size(self.needs.len(), 2 * MAX_LABELS).and(check_size(self.headers.len(), 2 * MAX_HEADERS))
+    }
+
+    /// Returns an upper bound of what the labels, the headers and the tenant add to a task, in bytes.
+    pub(in crate::tasks) fn text_bytes(&self) -> u64 {
+        let added =
+            self.needs.iter().chain(&self.headers).filter_map(|(name, text)| Some(name.len() + text.as_ref()?.len()));
+        added.chain(self.tenant.as_ref().map(String::len)).map(|len| LABEL_BYTES + len as u64).sum()
+    }
+}
+
+fn change_texts(texts: &mut BTreeMap<String, String>, changes: &BTreeMap<String, Option<String>>) {
+    for (name, text) in changes {
+        match text {
+            Some(text) => texts.insert(name.clone(), text.clone()),
+            None => texts.remove(name),
+        };
+    }
+}

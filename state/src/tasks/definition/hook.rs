@@ -1,0 +1,129 @@
+//! The definition of a failure hook, and the notice with which its task is submitted.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::owners::Owner;
+use crate::answer::require;
+use crate::bounds::{MAX_KIND, check_size};
+use crate::numbered::{Numbered as _, numbered};
+use crate::types::TaskId;
+use crate::wire;
+use crate::{Options, Refusal, RefusalCode, Refused, TaskDefinition, TaskPlan};
+
+/// A task that is stored until a failure submits it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Hook {
+    /// The task. It has no once key, and its plan has only limits.
+    pub task: TaskDefinition,
+}
+
+/// A [`Hook`] among the options of a task. It stays encoded, or else nested hooks could make the decoder recurse without
+/// a bound.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PackedHook(Bytes);
+
+numbered! {
+    /// The failure for which the task of a hook was submitted.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct FailureNotice {} and {
+        /// The schedule whose run has failed.
+        1, V8 => pub schedule: Option<String>,
+        /// The job that has failed.
+        2, V8 => pub job: Option<String>,
+        /// The task with the hook, the run, or one dead task of the job.
+        3, V8 => pub task: Option<TaskId>,
+        /// The error message of that task, at most 1 KiB.
+        4, V8 => pub error: String,
+        /// True if that task was lost, and so has no error message.
+        5, V8 => pub is_lost: bool,
+        /// The number of dead tasks.
+        6, V8 => pub failed: u64,
+        /// The number of all tasks. A run has one.
+        7, V8 => pub total: u64,
+        /// True if the run has not failed, but had no worker at the next date of its schedule (N7).
+        8, V9 => pub has_no_worker: bool,
+        /// True if the hook may read the record of that task (N8).
+        9, V9 => pub may_read: bool,
+    }
+}
+
+impl Hook {
+    /// Returns an upper bound of the encoded size, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.task.size()
+    }
+
+    /// Refuses a hook that could not be submitted for each failure (N5).
+    ///
+    /// # Errors
+    ///
+    /// [`Refused`] if the task is invalid or too large, or is tied to a time, a session or other tasks.
+    pub fn check(&self) -> Result<(), Refused> {
+        let TaskDefinition { spec, plan, options } = &self.task;
+        // This comes first, because the check of the task would unpack the next level.
+        require(options.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
+        self.task.check()?;
+        check_size(self.size(), HOOK_MAX)?;
+        let is_plain = spec.once_key.is_none()
+            && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
+            && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(Owner::Template) };
+        require(is_plain, RefusalCode::PLANNED_HOOK, 0)
+    }
+}
+
+impl From<TaskDefinition> for Hook {
+    fn from(task: TaskDefinition) -> Self {
+        Self { task }
+    }
+}
+
+impl PackedHook {
+    /// Decodes the hook. Returns `None` for bytes that the state refuses.
+    #[must_use]
+    pub fn unpack(&self) -> Option<Hook> {
+        // In an answer, hidden names may be longer than the real ones.
+        wire::decode(&self.0, 2 * HOOK_MAX).ok()
+    }
+
+    /// Changes the task of the hook.
+    pub(crate) fn edit(&mut self, change: impl FnOnce(&mut TaskDefinition)) {
+        if let Some(mut hook) = self.unpack() {
+            change(&mut hook.task);
+            *self = hook.task.into();
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        check_size(self.0.len(), HOOK_MAX)?;
+        self.unpack().ok_or(Refusal::new(RefusalCode::UNREADABLE_HOOK))?.check()
+    }
+}
+
+impl From<TaskDefinition> for PackedHook {
+    fn from(task: TaskDefinition) -> Self {
+        Self(wire::encode(&Hook { task }, usize::MAX).expect("a hook is plain data").into())
+    }
+}
+
+impl FailureNotice {
+    /// Returns the name of the schedule or the job.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.schedule.iter().chain(&self.job)
+    }
+
+    /// Refuses a notice that the state cannot have made. A client sends one when it replays a hook.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.names().try_for_each(|name| check_size(name.len(), MAX_KIND))?;
+        check_size(self.error.len(), ERROR_MAX)
+    }
+}
+
+/// The greatest size of a hook, in bytes. It is small, because its tasks may exceed the quota.
+const HOOK_MAX: usize = 8 * 1024;
+
+/// The greatest length of the error in a notice, in bytes.
+pub(in crate::tasks) const ERROR_MAX: usize = 1024;

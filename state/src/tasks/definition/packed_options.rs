@@ -1,0 +1,251 @@
+//! The options of a task as submissions, records and grants encode them.
+//!
+//! Versions 4 to 7 have a variant for each option. All later options share one variant, so this file never grows.
+//! The order of the list is a part of a record's hash, so a record keeps the list that it was given.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
+use crate::compat::{attached_to, replayed_task, schedule_of};
+use crate::numbered::Numbered as _;
+use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::policy::PolicyChoices;
+use crate::types::{SessionId, TaskId};
+use crate::version::Version;
+use crate::{
+    ChildKey, Depth, FailureNotice, GpuSet, Hook, JobMembership, Options, Parent, Refused, Resources, Resumed,
+};
+
+/// [`Options`] as a list of those that are set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PackedOptions(Vec<Entry>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum Entry {
+    Tenant(String),
+    Trace(String),
+    AttachedTo(SessionId),
+    ReplayOf(TaskId),
+    TraceState(String),
+    /// All other options.
+    Numbered(Box<Options>),
+}
+
+impl From<Options> for PackedOptions {
+    fn from(mut options: Options) -> Self {
+        let entries = [
+            options.tenant.take().map(Entry::Tenant),
+            options.trace.take().map(Entry::Trace),
+            options.attached_to.take().map(Entry::AttachedTo),
+            options.replay_of.take().map(Entry::ReplayOf),
+            options.trace_state.take().map(Entry::TraceState),
+            (!options.is_empty()).then(|| Entry::Numbered(Box::new(options))),
+        ];
+        Self(entries.into_iter().flatten().collect())
+    }
+}
+
+impl PackedOptions {
+    /// Returns the options in the list.
+    #[must_use]
+    pub fn unpack(&self) -> Options {
+        let mut options = self.numbered().cloned().unwrap_or_default();
+        for entry in &self.0 {
+            match entry {
+                Entry::Tenant(tenant) => options.tenant = Some(tenant.clone()),
+                Entry::Trace(trace) => options.trace = Some(trace.clone()),
+                Entry::AttachedTo(session) => options.attached_to = Some(*session),
+                Entry::ReplayOf(dead) => options.replay_of = Some(*dead),
+                Entry::TraceState(state) => options.trace_state = Some(state.clone()),
+                Entry::Numbered(_) => {}
+            }
+        }
+        options
+    }
+
+    /// Returns the options of a recorded task. An old record has some of them only in its once key.
+    pub fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
+        let mut options = self.unpack();
+        options.attached_to = self.session_for(once_key);
+        options.replay_of = options.replay_of.or_else(|| replayed_task(kind, once_key));
+        options.schedule = self.schedule_for(once_key).map(str::to_owned);
+        options
+    }
+
+    /// Returns [`Options::attached_to`] of a recorded task without unpacking the list.
+    pub(crate) fn session_for(&self, once_key: Option<&str>) -> Option<SessionId> {
+        let named =
+            self.0.iter().find_map(|it| if let Entry::AttachedTo(session) = it { Some(*session) } else { None });
+        named.or_else(|| attached_to(once_key?)).filter(|_| self.numbered().is_none_or(|options| !options.is_detached))
+    }
+
+    /// Returns [`Options::schedule`] of a recorded task without unpacking the list.
+    pub(crate) fn schedule_for<'a>(&'a self, once_key: Option<&'a str>) -> Option<&'a str> {
+        self.numbered().and_then(|options| options.schedule.as_deref()).or_else(|| schedule_of(once_key?))
+    }
+
+    /// Returns true if there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the tenant without unpacking the list.
+    pub fn tenant(&self) -> Option<&str> {
+        self.0.iter().find_map(|entry| if let Entry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
+    }
+
+    /// Returns [`Options::job`] without unpacking the list.
+    pub fn job(&self) -> Option<&JobMembership> {
+        self.numbered()?.job.as_ref()
+    }
+
+    /// Returns [`Options::defaults`] without unpacking the list.
+    pub fn defaults(&self) -> Option<&PolicyChoices> {
+        self.numbered()?.defaults.as_deref()
+    }
+
+    /// Returns [`Options::parent`] without unpacking the list.
+    pub fn parent(&self) -> Option<Parent> {
+        self.numbered()?.parent
+    }
+
+    /// Returns [`Options::depth`] without unpacking the list.
+    pub fn depth(&self) -> Depth {
+        self.numbered().map_or(Depth::TOP, |options| options.depth)
+    }
+
+    /// Returns [`Options::has_steps`] without unpacking the list.
+    pub fn has_steps(&self) -> bool {
+        self.numbered().is_some_and(|options| options.has_steps)
+    }
+
+    /// Returns [`Options::resumes`] without unpacking the list.
+    pub fn resumes(&self) -> Option<&Resumed> {
+        self.numbered()?.resumes.as_deref()
+    }
+
+    /// Returns [`Options::from_step`] without unpacking the list.
+    pub(crate) fn first_step(&self) -> Option<&str> {
+        self.numbered()?.from_step.as_deref()
+    }
+
+    /// Returns [`Options::is_child`] without unpacking the list.
+    pub fn is_child(&self) -> bool {
+        self.numbered().is_some_and(|options| options.is_child)
+    }
+
+    /// Returns [`Options::undoes_step`] without unpacking the list.
+    pub(crate) fn undoes_step(&self) -> bool {
+        self.numbered().is_some_and(|options| options.undoes_step)
+    }
+
+    /// Returns [`Options::child_key`] without unpacking the list.
+    pub(crate) fn child_key(&self) -> Option<ChildKey> {
+        self.numbered()?.child_key.as_deref().copied()
+    }
+
+    /// Returns [`Options::on_failure`] without unpacking the list.
+    pub fn on_failure(&self) -> Option<Hook> {
+        self.numbered()?.on_failure.as_ref()?.unpack()
+    }
+
+    /// Returns [`Options::hook_for`] without unpacking the list.
+    pub fn hook_for(&self) -> Option<&FailureNotice> {
+        self.numbered()?.hook_for.as_deref()
+    }
+
+    /// Returns [`Options::origin`] without unpacking the list.
+    pub fn origin(&self) -> Option<&Resumed> {
+        self.numbered()?.origin.as_deref()
+    }
+
+    /// Returns [`Options::is_lingering`] without unpacking the list.
+    pub(crate) fn is_retained_for_replay(&self) -> bool {
+        self.numbered().is_some_and(|options| options.is_lingering)
+    }
+
+    /// Returns true if it has an option that only the state sets.
+    pub(crate) fn has_facts_of_state(&self) -> bool {
+        self.numbered().is_some_and(|options| options.has_any_of(Owner::State))
+    }
+
+    /// Returns [`Options::survive_outage`] without unpacking the list.
+    pub fn survive_outage(&self) -> Duration {
+        self.numbered().map_or(Duration::ZERO, |options| options.survive_outage)
+    }
+
+    /// Returns the [rounded](Resources::rounded) resources without unpacking the list, if there are any.
+    pub fn resources(&self) -> Option<Resources> {
+        Some(&self.numbered()?.resources).filter(|asked| !asked.is_empty()).map(Resources::rounded)
+    }
+
+    /// Returns the GPUs that the grant of an attempt has named.
+    pub fn gpus_of(&self, attempt: u32) -> GpuSet {
+        self.numbered().and_then(|options| options.granted_gpus.get(&attempt)).copied().unwrap_or_default()
+    }
+
+    /// Removes [`Options::headers`]. A list without them stays as it is.
+    pub(crate) fn clear_headers(&mut self) {
+        if self.numbered().is_some_and(|options| !options.headers.is_empty()) {
+            *self = Options { headers: BTreeMap::new(), ..self.unpack() }.into();
+        }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let content = |entry: &Entry| match entry {
+            Entry::Tenant(text) | Entry::Trace(text) | Entry::TraceState(text) => text.len(),
+            Entry::AttachedTo(_) | Entry::ReplayOf(_) => 0,
+            Entry::Numbered(options) => options.fields_size(),
+        };
+        self.0.iter().map(|entry| ENTRY_BYTES + content(entry)).sum()
+    }
+
+    /// Returns the first cluster version that has all entries.
+    pub(crate) fn since(&self) -> Version {
+        let since = |entry: &Entry| match entry {
+            Entry::Tenant(_) | Entry::Trace(_) | Entry::AttachedTo(_) | Entry::ReplayOf(_) => Version::V4,
+            Entry::TraceState(_) => Version::V5,
+            Entry::Numbered(options) => options.fields_since().max(Version::V8),
+        };
+        self.0.iter().map(since).max().unwrap_or_default()
+    }
+
+    /// Refuses options that are repeated, in the wrong entry, or invalid.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        for entry in &self.0 {
+            match entry {
+                Entry::Tenant(text) | Entry::Trace(text) => check_size(text.len(), MAX_KIND)?,
+                Entry::TraceState(text) => check_size(text.len(), MAX_TRACE_STATE)?,
+                Entry::AttachedTo(_) | Entry::ReplayOf(_) => {}
+                Entry::Numbered(options) => options.check()?,
+            }
+        }
+        let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
+        if is_misplaced || Self::default().or(self.clone()) != *self || self.tenant() == Some("") {
+            return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
+        }
+        Ok(())
+    }
+
+    /// Appends the entries of the variants that this list lacks.
+    pub(crate) fn or(mut self, other: Self) -> Self {
+        for entry in other.0 {
+            if !self.0.iter().any(|known| discriminant(known) == discriminant(&entry)) {
+                self.0.push(entry);
+            }
+        }
+        self
+    }
+
+    fn numbered(&self) -> Option<&Options> {
+        self.0.iter().find_map(|entry| if let Entry::Numbered(options) = entry { Some(&**options) } else { None })
+    }
+}
+
+/// The size of an entry without its content, including its share of the list, in bytes.
+const ENTRY_BYTES: usize = 16;

@@ -1,0 +1,222 @@
+//! The requirements of a task: the properties that a worker must have to run it.
+//!
+//! Waiting tasks with equal requirements share a queue. The queues are sorted by their requirements, so the master can
+//! find the queues that a worker could serve without visiting all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::bounds::{LABEL_BYTES, MAX_KIND, QUEUE_BYTES};
+use crate::compat::{OWN_LABELS, label_group, split_labels};
+use crate::types::JobId;
+use crate::waits::Unfit;
+use crate::{Depth, PackedOptions, Resources, TaskDefinition, TaskSpec, WorkerOffer};
+
+/// The requirements of a task: a worker needs a handler for its kind, its labels and enough resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Requirements {
+    /// The task kind.
+    pub kind: String,
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+    /// The [rounded](Resources::rounded) resources.
+    pub resources: Resources,
+    /// True if the next failure is the last one. Such a task does not go to a worker that may be faulty.
+    pub is_last_try: bool,
+    /// The depth of the task. Each depth has its own queues, so that the master finds children behind many parents.
+    pub depth: Depth,
+    /// The tenant of the task, or an empty string. No worker needs it. It is a late field, so that the queues of all
+    /// tenants are side by side.
+    pub tenant: String,
+    /// The job of the task. Each job has its own queues, so that the master can pass over one that is at its limit.
+    /// The job of a step has no limit, and there can be very many. So its members share their queues.
+    pub job: Option<JobId>,
+}
+
+/// The first part of the requirements: the kind and the first label, if there is one.
+pub type Beginning<'a> = (&'a str, Option<(&'a str, &'a str)>);
+
+impl Requirements {
+    /// The number of queues up to which all of them are visited, whatever their tasks need.
+    pub const VISITED_MAX: usize = 64;
+
+    /// The greatest number of tenants that are visited at a time, if there are many queues.
+    pub const TENANTS_VISITED: usize = 64;
+
+    /// Returns the requirements of a new task.
+    #[must_use]
+    pub fn of(spec: &TaskSpec) -> Self {
+        let (kind, is_last_try) = (spec.kind.clone(), spec.retries == 0);
+        if spec.needs.is_empty() {
+            return Self { kind, is_last_try, ..Self::default() };
+        }
+        Self::new(kind, spec.needs.clone(), is_last_try)
+    }
+
+    /// Returns the requirements of a task with this kind and these [needs](TaskSpec::needs).
+    #[must_use]
+    pub fn new(kind: String, needs: BTreeMap<String, String>, is_last_try: bool) -> Self {
+        let (labels, tenant) = split_labels(needs);
+        Self { kind, labels, is_last_try, tenant, ..Self::default() }
+    }
+
+    /// Returns the same requirements for this tenant, if there is one.
+    #[must_use]
+    pub fn for_tenant(self, tenant: Option<&str>) -> Self {
+        match tenant {
+            Some(tenant) => Self { tenant: tenant.to_owned(), ..self },
+            None => self,
+        }
+    }
+
+    /// Returns the same requirements for the tenant, the job, the depth and the resources in these options.
+    #[must_use]
+    pub fn with_options(mut self, options: &PackedOptions) -> Self {
+        if options.is_empty() {
+            return self;
+        }
+        self.resources = options.resources().unwrap_or_default();
+        self.job = options.job().filter(|_| !options.is_child()).map(|job| job.id);
+        self.depth = options.depth();
+        self.for_tenant(options.tenant())
+    }
+
+    /// Returns the requirements that a task will have when it is recorded.
+    pub(in crate::tasks) fn of_definition(TaskDefinition { spec, options, .. }: &TaskDefinition) -> Self {
+        Self::of(spec).with_options(&PackedOptions::from(options.clone()))
+    }
+
+    /// Returns true if the requirements differ only in the tenant and the job, if at all.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        (&self.resources, &self.kind, &self.labels, self.is_last_try, self.depth)
+            == (&other.resources, &other.kind, &other.labels, other.is_last_try, other.depth)
+    }
+
+    /// Returns the time limit of a task with these requirements, if it has resources. Only then does it affect the
+    /// placement.
+    pub fn time_limit(&self, spec: &TaskSpec) -> Option<Duration> {
+        Some(spec.timeout).filter(|limit| !limit.is_zero() && !self.resources.is_empty())
+    }
+
+    /// Returns the memory of a queue with these requirements, without its tasks, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        let label = |(name, value): (&String, &String)| LABEL_BYTES + (name.len() + value.len()) as u64;
+        let labels = self.labels.iter().map(label).sum::<u64>();
+        QUEUE_BYTES + (self.kind.len() + self.tenant.len()) as u64 + labels + self.resources.bytes()
+    }
+
+    /// Returns true if a worker with this offer may run such a task.
+    #[must_use]
+    pub fn is_met_by(&self, offer: &WorkerOffer) -> bool {
+        self.check(offer).is_ok()
+    }
+
+    /// Refuses an offer with which a worker can never run such a task.
+    pub fn check(&self, offer: &WorkerOffer) -> Result<(), Unfit> {
+        Unfit::KIND.unless(offer.kinds.contains(&self.kind))?;
+        Unfit::LABEL.unless(self.labels.iter().all(|(name, value)| offer.has_label(name, value)))?;
+        Unfit::TOO_SMALL.unless(offer.resources.covers(&self.resources))
+    }
+
+    /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
+    pub fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
+        offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
+    }
+
+    /// Returns labels that are among the [`Self::offered_labels`] of every worker that meets these requirements.
+    pub fn searched_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.iter().map(label_group)
+    }
+
+    /// Returns one entry for each kind and first label in a sorted list of `len` entries, or none if the list is so
+    /// short that all entries are visited. `seek` returns the first entry of the list that is not less than its
+    /// argument.
+    pub fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
+        let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
+        std::iter::successors(first, move |requirements| {
+            let next_label =
+                requirements.labels.first_key_value().map(|(name, value)| (name.clone(), format!("{value}\0")));
+            seek(Self {
+                kind: requirements.kind.clone(),
+                labels: [next_label.unwrap_or_default()].into(),
+                ..Self::default()
+            })
+        })
+    }
+
+    /// Returns the beginnings of all requirements that workers with these offers can meet.
+    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<Beginning<'a>> {
+        let mut beginnings = BTreeSet::new();
+        for offer in offers {
+            let firsts: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
+            for kind in &offer.kinds {
+                beginnings.extend(firsts.iter().map(|&first| (kind.as_str(), first)));
+            }
+        }
+        beginnings
+    }
+
+    /// Returns the least requirements with this beginning.
+    #[must_use]
+    pub fn first_with((kind, label): Beginning<'_>) -> Self {
+        let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Self { kind: kind.to_owned(), labels, ..Self::default() }
+    }
+
+    /// Returns true if these requirements have this beginning.
+    #[must_use]
+    pub fn begins_with(&self, (kind, label): Beginning<'_>) -> bool {
+        let first = self.labels.first_key_value().map(label_group);
+        self.kind == kind && first == label
+    }
+
+    /// Returns the entries of a sorted list whose requirements have this beginning. `list` returns the entries from the
+    /// given requirements on.
+    ///
+    /// Of requirements that are [alike](Self::is_like), those of at most [`Self::TENANTS_VISITED`] tenants are
+    /// returned. They begin with this tenant, and continue with the first one after the last. Several entries can have
+    /// equal requirements.
+    pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
+        beginning: Beginning<'_>,
+        tenant: &str,
+        list: impl Fn(Self) -> I,
+    ) -> Vec<T> {
+        let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
+        while let Some(requirements) = Self::take_short_runs(list(first), beginning, &mut visited) {
+            let all = Self { tenant: String::new(), job: None, ..requirements.clone() };
+            let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
+            let later = list(begin.clone()).take_while(|(requirements, _)| requirements.is_like(&all));
+            let earlier = list(all.clone()).take_while(|(requirements, _)| **requirements < begin);
+            let (mut tenants, mut last) = (0, None);
+            let is_near = |&(requirements, _): &(&'a Self, T)| {
+                tenants += usize::from(last.replace(&requirements.tenant) != Some(&requirements.tenant));
+                tenants <= Self::TENANTS_VISITED
+            };
+            visited.extend(later.chain(earlier).take_while(is_near).map(|(_, entry)| entry));
+            // No tenant has such a long name, so this is after all of them.
+            first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..all };
+        }
+        visited
+    }
+
+    /// Takes the entries with this beginning, until very many requirements are alike. Returns one of them.
+    fn take_short_runs<'a, T>(
+        list: impl Iterator<Item = (&'a Self, T)>,
+        beginning: Beginning<'_>,
+        taken: &mut Vec<T>,
+    ) -> Option<&'a Self> {
+        let (mut last, mut start) = (None, 0);
+        for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(beginning)) {
+            if !last.replace(requirements).is_some_and(|last| last.is_like(requirements)) {
+                start = taken.len();
+            }
+            taken.push(entry);
+            if taken.len() - start >= Self::TENANTS_VISITED {
+                taken.truncate(start);
+                return Some(requirements);
+            }
+        }
+        None
+    }
+}

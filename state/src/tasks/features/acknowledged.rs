@@ -1,0 +1,186 @@
+//! Acknowledged tasks: ended tasks whose submitter has used the outcome. Their records give way when room is short.
+//!
+//! The once key of such a record stays for a while, as a **spent key**. A copy of the submission may still be in flight,
+//! for example at a frozen node, and must not record the task again.
+//!
+//! # Invariants
+//!
+//! * Only acknowledged records give way before their `keep` time: the oldest first, and those of dead tasks last (D22).
+//! * The once key of a task that runs at most once lasts for the whole `keep` time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::bounds::{MAX_FORGOTTEN, Quota, check_key, check_size};
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::image::Item;
+use crate::tasks::{Delivery, Record, Removal, Tasks};
+use crate::types::{ClusterTime, TaskId};
+use crate::{Answer, Refused, TaskStage};
+
+/// The acknowledged tasks, and the once keys of those that have given way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Acknowledged {
+    tasks: OrdSet<(Rank, TaskId)>,
+    /// The spent keys, by the time at which they expire.
+    spent: OrdMap<(ClusterTime, TaskId), Arc<str>>,
+    /// Size of the spent keys, in bytes.
+    bytes: u64,
+    digest: Sum,
+}
+
+/// The order in which records give way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The task is done or cancelled.
+    Settled,
+    /// An operator may want to inspect or replay the task.
+    Dead,
+    /// A follower needs the record, so it does not give way.
+    Pinned,
+}
+
+impl Rank {
+    const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
+
+    fn of(stage: TaskStage) -> Self {
+        if stage.is_dead() { Self::Dead } else { Self::Settled }
+    }
+
+    /// Returns the size of all data above which such records give way, in bytes. Up to half of the quota, no share
+    /// refuses anything.
+    fn limit(self, quota: Quota) -> u64 {
+        match self {
+            Self::Settled => quota.0 / 2,
+            Self::Dead => quota.0 / 4 * 3,
+            Self::Pinned => u64::MAX,
+        }
+    }
+}
+
+impl Acknowledged {
+    /// Returns true if a task is acknowledged and not pinned.
+    pub(in crate::tasks) fn may_give_way(&self, id: TaskId, stage: TaskStage) -> bool {
+        self.tasks.contains(&(Rank::of(stage), id))
+    }
+
+    /// Notes that the record of a task was removed.
+    pub(in crate::tasks) fn forget(&mut self, id: TaskId) {
+        if self.unrank(id) {
+            self.digest.remove(fingerprint(Tag::Acknowledged, &id));
+        }
+    }
+
+    /// Returns the time at which the first spent key expires.
+    pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        self.spent.get_min().map(|((end, _), _)| *end)
+    }
+
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let spent = self.spent.into_iter().map(|((end, id), key)| Item::SpentKey(id, key, end));
+        self.tasks.into_iter().map(|(_, id)| Item::Acknowledged(id)).chain(spent)
+    }
+
+    /// Takes a task out of the order. Returns false if it is not acknowledged.
+    fn unrank(&mut self, id: TaskId) -> bool {
+        Rank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
+    }
+}
+
+impl Tasks {
+    /// Acknowledges those of these tasks that have ended and stopped. Answers with the number of new acknowledgements.
+    pub(crate) fn acknowledge(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        Ok(Answer::Count(tasks.iter().map(|&id| u64::from(self.add_acknowledged(id))).sum()))
+    }
+
+    /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
+    pub(in crate::tasks) fn add_acknowledged(&mut self, id: TaskId) -> bool {
+        let Some(stage) = self.stage(id).filter(|stage| stage.is_final()) else { return false };
+        if !self.may_remove(id, Removal::Drop) || self.marks_replay(id) {
+            return false;
+        }
+        let rank = self.rank(id, stage);
+        let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
+        if is_new {
+            self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
+            self.records.set_yielding(id, rank != Rank::Pinned);
+        }
+        is_new
+    }
+
+    /// Moves an acknowledged task to its place in the order, after its pins have changed.
+    pub(in crate::tasks) fn rank_again(&mut self, id: TaskId) {
+        if self.acknowledged.unrank(id) {
+            let rank = self.rank(id, self.records[&id].stage());
+            self.acknowledged.tasks.insert((rank, id));
+            self.records.set_yielding(id, rank != Rank::Pinned);
+        }
+    }
+
+    /// Returns the acknowledged task whose record must give way next, if all other data takes so many bytes.
+    pub(in crate::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        let &(rank, id) = self.acknowledged.tasks.get_min()?;
+        (self.bytes() + others > rank.limit(quota)).then_some(id)
+    }
+
+    /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
+    pub(in crate::tasks) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
+        let is_used = self.records.once_keys().contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
+        if is_used || check_key(&key).is_err() {
+            return false;
+        }
+        self.acknowledged.bytes += weight(&key);
+        self.acknowledged.digest.add(fingerprint(Tag::SpentKey, &(id, &key, end)));
+        self.acknowledged.spent.insert((end, id), key.clone());
+        self.records.take_key(key, id);
+        true
+    }
+
+    /// Removes the first spent key, if it expires at `time` or earlier. Returns false if there is none.
+    pub(crate) fn forget_spent_key(&mut self, time: ClusterTime) -> bool {
+        let due = self.acknowledged.spent.get_min().filter(|((end, _), _)| *end <= time);
+        let Some(((end, id), key)) = due.cloned() else { return false };
+        self.acknowledged.bytes -= weight(&key);
+        self.acknowledged.digest.remove(fingerprint(Tag::SpentKey, &(id, &key, end)));
+        self.acknowledged.spent.remove(&(end, id));
+        self.records.free_key(&key);
+        true
+    }
+
+    fn rank(&self, id: TaskId, stage: TaskStage) -> Rank {
+        if self.pins.has(id) { Rank::Pinned } else { Rank::of(stage) }
+    }
+
+    /// Keeps the once key of a record that has given way, if it still had one.
+    pub(in crate::tasks) fn spend_key(&mut self, record: &Record, now: ClusterTime) {
+        let (Some(key), Some(end)) = (record.taken_key(), record.end()) else { return };
+        let end = match record.spec().delivery {
+            Delivery::AtMostOnce => end,
+            Delivery::AtLeastOnce => end.min(now + SPENT_KEEP),
+        };
+        self.add_spent_key(record.id(), key.into(), end);
+    }
+}
+
+fn weight(key: &str) -> u64 {
+    SPENT_BYTES + key.len() as u64
+}
+
+/// Memory of a spent key in addition to its text, in bytes.
+const SPENT_BYTES: u64 = 112;
+
+/// The longest life of a spent key: twice the minute for which clients repeat a submission. With the whole `keep` time,
+/// the keys of an endless job would fill the cluster.
+const SPENT_KEEP: Duration = Duration::from_secs(120);

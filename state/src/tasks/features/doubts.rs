@@ -1,0 +1,268 @@
+//! Doubts: the irreversible work that a lost cluster may have done, or made needless, after its last known write.
+//!
+//! A restoration or a recovery records them. A pending task in doubt is **held**: it is in no queue of the master and in
+//! no line of a limit, until an operator releases or drops it. Its plan goes on meanwhile.
+//!
+//! Tasks that run at most once are in doubt themselves. Any other task may be a workflow that has gone on, which is the
+//! subject of `inherited`.
+//!
+//! # Invariants
+//!
+//! * No attempt of a held task is granted (F34 in `docs/internals/rules.md`).
+//! * A held task has no permits, so it delays only the tasks that wait for its end.
+//! * A held task never fails, because failed tasks are replayed without a warning. If its plan ends it, it is lost.
+//! * A purge passes over a held task, because it would free the once key of work that may be done.
+//! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
+//! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has doubts.
+
+mod inherited;
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_FORGOTTEN, MAX_KEY, check_size};
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::image::Item;
+use crate::tasks::{Delivery, Options, StoredTask, TaskFilter, TaskRange, TaskStage, Tasks};
+use crate::types::TaskId;
+use crate::{Answer, Refused, Step};
+
+/// An operator's decision about held tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum HeldVerdict {
+    /// The tasks may run, when their plans and limits allow it.
+    Release,
+    /// The tasks are cancelled.
+    Drop,
+}
+
+/// A query about held tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum HeldQuery {
+    /// The number of those whose kind begins with this. Answered with [`Answer::Count`].
+    Count(String),
+    /// Those that meet conditions. Answered with [`Answer::Found`].
+    Find {
+        /// The conditions.
+        filter: TaskFilter,
+        /// The tasks among which to look, and the order.
+        range: TaskRange,
+        /// The greatest number of tasks in the answer.
+        limit: u32,
+    },
+}
+
+/// The part of a task that is in doubt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Doubt {
+    /// The pending task itself. It is held.
+    Start,
+    /// Its live attempt. Even if that never began, the next one may have run.
+    Attempt,
+    /// Its undo records. Those that run at most once become held tasks.
+    Undo,
+    /// The replay of an ended task, or the retry of a member of a job. It is held when it is submitted.
+    Replay,
+    /// The further steps of this task and of all earlier ones. One record serves for any number of tasks.
+    AllSteps,
+    /// The steps of a task that repeats one whose steps are in doubt.
+    Steps,
+}
+
+/// All doubts about tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Doubts {
+    all: OrdSet<(Doubt, TaskId)>,
+    /// The numbers of held tasks, by kind. No number is zero.
+    held: OrdMap<Arc<str>, u64>,
+    digest: Sum,
+}
+
+impl HeldQuery {
+    /// Refuses a query that is too large.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        match self {
+            Self::Count(prefix) => check_size(prefix.len(), MAX_KEY),
+            Self::Find { filter, .. } => filter.check(),
+        }
+    }
+}
+
+impl Doubts {
+    pub(in crate::tasks) fn has(&self, doubt: Doubt, task: TaskId) -> bool {
+        self.all.contains(&(doubt, task))
+    }
+
+    /// Returns true if the task waits for an operator.
+    pub(in crate::tasks) fn is_held(&self, task: TaskId) -> bool {
+        self.has(Doubt::Start, task)
+    }
+
+    /// Returns the number of held tasks of a kind.
+    pub(in crate::tasks) fn held_of(&self, kind: &str) -> u64 {
+        self.held.get(kind).copied().unwrap_or(0)
+    }
+
+    /// Returns the hash of all doubts. It is zero if there are none.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all doubts as records of a snapshot image. They come after plans and undo records, and before limits.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.all.into_iter().map(|(doubt, task)| Item::Doubt(task, doubt))
+    }
+
+    /// Removes the doubts about a task that has ended or is released. Its undo records stay in doubt.
+    pub(in crate::tasks) fn settle(&mut self, task: TaskId, kind: &str) {
+        self.remove(Doubt::Attempt, task);
+        if self.remove(Doubt::Start, task) {
+            match self.held.get_mut(kind) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(self.held.remove(kind)),
+            }
+        }
+    }
+
+    /// Removes the doubt about the undo records of a task that has none left.
+    pub(in crate::tasks) fn settle_undo(&mut self, task: TaskId) {
+        self.remove(Doubt::Undo, task);
+    }
+
+    /// Removes the doubts about a task whose record is gone.
+    pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
+        if !self.all.is_empty() {
+            self.remove(Doubt::Replay, task);
+            self.remove(Doubt::Steps, task);
+        }
+    }
+
+    fn remove(&mut self, doubt: Doubt, task: TaskId) -> bool {
+        let is_known = self.all.remove(&(doubt, task)).is_some();
+        if is_known {
+            self.digest.remove(fingerprint(Tag::Doubt, &(doubt, task)));
+        }
+        is_known
+    }
+}
+
+impl Tasks {
+    /// Returns the doubts that a successor of this state has.
+    pub(crate) fn doubts_of_successor(&self) -> impl Iterator<Item = (TaskId, Doubt)> {
+        let undone = self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
+        let undone = undone.map(|id| (id, Doubt::Undo));
+        self.records.iter().filter_map(|(&id, stored)| Some((id, self.doubt_of_successor(id, stored)?))).chain(undone)
+    }
+
+    fn doubt_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<Doubt> {
+        let doubt = match stored.stage() {
+            TaskStage::Pending => Doubt::Start,
+            TaskStage::Assigned => Doubt::Attempt,
+            TaskStage::Failed | TaskStage::Lost => Doubt::Replay,
+            TaskStage::Cancelled if self.jobs.has(id) || self.is_replayable(id) => Doubt::Replay,
+            TaskStage::Done | TaskStage::Cancelled => return None,
+        };
+        let record = stored.record();
+        let is_replayed = doubt == Doubt::Replay && self.successor_of(&record).is_some();
+        let is_due_undo = doubt == Doubt::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
+        (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(doubt)
+    }
+
+    /// Records a doubt. Returns false if it is known, or does not fit the task.
+    ///
+    /// The master is not told. So only a state without a master, or a task without an attempt, may get a doubt.
+    pub(crate) fn add_doubt(&mut self, id: TaskId, doubt: Doubt) -> bool {
+        let fits = match doubt {
+            Doubt::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
+            Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
+            Doubt::Undo => self.has_undo_records(id),
+            Doubt::Replay => self.is_repeatable(id),
+            Doubt::AllSteps => id <= self.records.last_id(),
+            Doubt::Steps => self.stage(id).is_some(),
+        };
+        if !fits || self.doubts.all.insert((doubt, id)).is_some() {
+            return false;
+        }
+        self.doubts.digest.add(fingerprint(Tag::Doubt, &(doubt, id)));
+        if let (Doubt::Start, Some(kind)) = (doubt, self.kind_of(id)) {
+            *self.doubts.held.entry(kind.into()).or_default() += 1;
+            self.settle(id);
+        }
+        true
+    }
+
+    /// Releases or drops the held ones of these tasks. If that is too much for one step, the answer names the last task
+    /// that was handled.
+    pub(crate) fn decide_held(
+        &mut self,
+        verdict: HeldVerdict,
+        tasks: &BTreeSet<TaskId>,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        let (needs, mut count) = (self.plans.count_needs(), 0);
+        for &id in tasks {
+            if !self.doubts.is_held(id) {
+                continue;
+            }
+            match verdict {
+                HeldVerdict::Release => self.release_held(id, step),
+                HeldVerdict::Drop => drop(self.cancel(id, DROPPED, step)?),
+            }
+            count += 1;
+            if self.plans.has_removed_many(needs) {
+                return Ok(Answer::Purged { count, next: Some(id) });
+            }
+        }
+        Ok(Answer::Purged { count, next: None })
+    }
+
+    fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
+        self.detach(id);
+        let record = self.records.get(&id).expect("a held task has a record").record();
+        self.doubts.settle(id, &record.spec().kind);
+        step.changes.extend(self.settle(id));
+    }
+
+    /// Lets a pending task outlast the session of its submitter, if it has one.
+    fn detach(&mut self, id: TaskId) {
+        let record = self.records.get(&id).expect("a held task has a record").record();
+        if record.options().attached_to.is_some() {
+            self.records.edit(id, |record| {
+                record.options = Options { attached_to: None, is_detached: true, ..record.options.unpack() }.into();
+            });
+        }
+    }
+
+    pub(crate) fn query_held(&self, query: &HeldQuery) -> Answer {
+        if let Err(refused) = query.check() {
+            return Answer::Refused(refused);
+        }
+        let stored = |id: TaskId| Some((id, self.records.get(&id)?));
+        match query {
+            HeldQuery::Count(prefix) => {
+                let later = self.doubts.held.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+                Answer::Count(later.take_while(|(kind, _)| kind.starts_with(prefix)).map(|(_, count)| count).sum())
+            }
+            HeldQuery::Find { filter, range, limit } => {
+                let bounds = match *range {
+                    TaskRange::After(after) => (Bound::Excluded((Doubt::Start, after)), Bound::Excluded(END_OF_HELD)),
+                    TaskRange::Before(before) => {
+                        (Bound::Unbounded, Bound::Excluded(before.map_or(END_OF_HELD, |before| (Doubt::Start, before))))
+                    }
+                };
+                filter.search(self.doubts.all.range(bounds).filter_map(|&(_, id)| stored(id)), *range, *limit)
+            }
+        }
+    }
+}
+
+/// The first place after the held tasks among all doubts.
+const END_OF_HELD: (Doubt, TaskId) = (Doubt::Attempt, TaskId(0));
+
+const DROPPED: &str = "dropped by an operator, because it may have run before a restore or a recovery";

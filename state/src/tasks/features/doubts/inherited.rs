@@ -1,0 +1,78 @@
+//! The workflows that a successor inherits from a lost cluster (W15).
+//!
+//! They may have gone on there, with signals that are lost. Their steps run again under the same keys, but their undo
+//! tasks and their at-most-once children are held. A task without steps counts, too, because it may not have begun.
+
+use std::collections::BTreeMap;
+
+use super::{Doubt, Doubts};
+use crate::digest::{Tag, fingerprint};
+use crate::tasks::Tasks;
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{Delivery, PackedOptions, TaskSpec};
+
+impl Doubts {
+    /// Returns the part of the hash that only marks successions.
+    pub(in crate::tasks) fn succession_digest(&self) -> u64 {
+        let marks = self.all.range((Doubt::AllSteps, TaskId(0))..=(Doubt::AllSteps, TaskId(u64::MAX)));
+        marks.map(|mark| fingerprint(Tag::Doubt, mark)).fold(0, u64::wrapping_add)
+    }
+
+    /// Returns the last task id from before the last succession.
+    fn last_inherited(&self) -> Option<TaskId> {
+        let &(doubt, task) = self.all.get_prev(&(Doubt::AllSteps, TaskId(u64::MAX)))?;
+        (doubt == Doubt::AllSteps).then_some(task)
+    }
+}
+
+impl Tasks {
+    /// Returns true if one of these tasks, or its replay, can come to further steps.
+    pub(crate) fn may_take_steps(&self) -> bool {
+        self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
+    }
+
+    /// Puts the steps of all present tasks in doubt.
+    pub(crate) fn inherit_workflows(&mut self) {
+        self.add_doubt(self.records.last_id(), Doubt::AllSteps);
+    }
+
+    /// Counts the tasks with steps whose work is not over, by kind. Visits all tasks.
+    pub(crate) fn open_workflows(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for (&id, stored) in self.records.iter() {
+            if self.workflows.has_steps(id) && (!stored.stage().is_final() || self.workflows.is_closing(id)) {
+                *counts.entry(stored.record().spec().kind.clone()).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    /// Returns true if a task or one of its ancestors may have gone on in a lost cluster.
+    pub(in crate::tasks) fn is_inherited(&self, id: TaskId) -> bool {
+        let Some(last) = self.doubts.last_inherited() else { return false };
+        self.path_to_root(id).any(|task| task <= last || self.doubts.has(Doubt::Steps, task))
+    }
+
+    /// Returns the doubt that a new task gets from its parent, or from the task that it replays.
+    pub(in crate::tasks) fn doubt_of_new(&self, spec: &TaskSpec, options: &PackedOptions) -> Option<Doubt> {
+        if self.doubts.all.is_empty() || options.is_empty() {
+            None
+        } else if options.is_child() {
+            (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task)).then_some(Doubt::Start)
+        } else {
+            self.doubt_of_replay(options.unpack().replay_of?)
+        }
+    }
+
+    /// Returns the doubt about the task that repeats this one.
+    pub(in crate::tasks) fn doubt_of_replay(&self, ended: TaskId) -> Option<Doubt> {
+        let is_inherited = self.is_inherited(ended);
+        // An operator drops the undo tasks of work that stands. A replay would repeat that work with new keys.
+        if self.doubts.has(Doubt::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
+            Some(Doubt::Start)
+        } else {
+            is_inherited.then_some(Doubt::Steps)
+        }
+    }
+}

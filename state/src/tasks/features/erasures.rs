@@ -1,0 +1,113 @@
+//! The ids of the [erased](crate::erasure) tasks.
+//!
+//! # Invariants
+//!
+//! * An erased task has no record, and its id is never used again (D48).
+//! * The list of ranges only grows, so a reader continues after those that it has.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use crate::bounds::{MAX_FORGOTTEN, MAX_PAGE, NEED_BYTES, check_size};
+use crate::digest::Tag;
+use crate::erasure::{Erased, Erasures, TaskSet};
+use crate::image::Item;
+use crate::table::{Row, Table};
+use crate::tasks::{Removal, Tasks};
+use crate::types::TaskId;
+use crate::{Answer, Refused, State};
+
+/// All erased tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct ErasedTasks {
+    /// In the order of their erasure, numbered from zero.
+    ranges: Table<IdRange>,
+    set: TaskSet,
+}
+
+/// The first and the last of some consecutive ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct IdRange(TaskId, TaskId);
+
+impl Tasks {
+    /// Erases those of these tasks that have ended and are not needed. It needs no room, so a full cluster can erase.
+    pub(crate) fn erase(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        let used = TaskId(1)..=self.records.last_id();
+        let known: BTreeSet<TaskId> = tasks.iter().copied().filter(|id| used.contains(id)).collect();
+        let (mut gone, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
+            self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
+        });
+        let answer = Erased { kept, ..Erased::new(gone.len() as u64) };
+        gone.retain(|id| !self.erased.set.contains(*id));
+        for run in gone.chunk_by(|id, next| id.next() == *next) {
+            self.erased.push(run[0], run[run.len() - 1]);
+        }
+        Ok(Answer::Erased(Box::new(answer)))
+    }
+
+    /// Adds a range from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(in crate::tasks) fn restore_erased(&mut self, number: u64, first: TaskId, last: TaskId) -> bool {
+        let is_sound = number == self.erased.count()
+            && (first..=self.records.last_id()).contains(&last)
+            && !self.erased.set.overlaps(first, last)
+            && self.records.range(first..=last).next().is_none();
+        if is_sound {
+            self.erased.push(first, last);
+        }
+        is_sound
+    }
+}
+
+impl State {
+    #[doc(hidden)]
+    pub fn erased_tasks(&self) -> &TaskSet {
+        &self.tasks.erased.set
+    }
+
+    /// Returns the number of erased ranges. Each erasure of a further task raises it.
+    #[doc(hidden)]
+    pub fn erased_ranges(&self) -> u64 {
+        self.tasks.erased.count()
+    }
+
+    pub(crate) fn erasures(&self, after: u64) -> Erasures {
+        let page = self.tasks.erased.ranges.range(after..).take(MAX_PAGE);
+        Erasures { ranges: page.map(|(_, &IdRange(first, last))| (first, last)).collect(), ..Erasures::new(self.time) }
+    }
+}
+
+impl ErasedTasks {
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.ranges.bytes()
+    }
+
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.ranges.digest()
+    }
+
+    /// Returns the records of a snapshot image. They come after the tasks.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.ranges.into_rows().map(|(number, IdRange(first, last))| Item::Erased(number, first, last))
+    }
+
+    fn count(&self) -> u64 {
+        self.ranges.len() as u64
+    }
+
+    fn push(&mut self, first: TaskId, last: TaskId) {
+        self.ranges.insert(&self.count(), IdRange(first, last));
+        self.set.insert(first, last);
+    }
+}
+
+impl Row for IdRange {
+    type Key = u64;
+
+    const TAG: Tag = Tag::Erased;
+
+    fn weight(&self, _: &u64) -> u64 {
+        NEED_BYTES
+    }
+}

@@ -1,0 +1,121 @@
+//! Failure hooks: tasks that the state submits when a task, a run of a schedule or a job has failed.
+//!
+//! The task of a hook has a small notice of the failure as an option. It pins the dead task, whose input and output its
+//! worker reads with [`Query::FailedTask`](crate::Query::FailedTask).
+//!
+//! # Invariants
+//!
+//! * The command that ends a task also submits its hook. A task ends once, so no fault repeats or loses a hook (N6).
+//! * The task of a hook is never refused, neither for the quota nor because its kind is draining (N2). The hook of a task
+//!   needs no other bound, because the quota has counted it as a part of that task.
+//! * It has no hook, schedule or job, so its own failure starts no hook (N3).
+
+use std::collections::BTreeMap;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_PAGE, cut};
+use crate::tasks::definition::hook::ERROR_MAX;
+use crate::tasks::views::survey::VISITED_MAX;
+use crate::tasks::{Doubt, Record, Tasks};
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{
+    Delivery, Depth, FailureNotice, Hook, Options, State, Step, TaskDefinition, TaskDetails, TaskPart, TaskPlan,
+    TaskStage, TaskState,
+};
+
+/// The dead hooks of tasks, with their kinds. They follow from the records. Schedules and jobs name their own.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct DeadHooks(OrdMap<TaskId, String>);
+
+/// Hooks of tasks that have one kind, are dead, and were not replayed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailedHooks {
+    /// The kind.
+    pub kind: String,
+    /// Their number among the newest 16,384.
+    pub tasks: u64,
+    /// The newest one.
+    pub example: TaskId,
+}
+
+impl DeadHooks {
+    /// Adds a task, if it is the dead hook of a task.
+    pub(in crate::tasks) fn note(&mut self, task: &Record) {
+        if task.state().stage().is_dead() && task.options.hook_for().is_some_and(|it| it.names().next().is_none()) {
+            self.0.insert(task.id(), task.spec().kind.clone());
+        }
+    }
+
+    pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
+        if !self.0.is_empty() {
+            self.0.remove(&task);
+        }
+    }
+}
+
+impl Tasks {
+    /// Submits the hook of a task that has just failed or was lost.
+    pub(in crate::tasks) fn report_death(&mut self, dead: TaskId, step: &mut Step<'_>) {
+        let record = self.records[&dead].record();
+        self.dead_hooks.note(&record);
+        let Some(hook) = record.options.on_failure() else { return };
+        let task = self.fire(&hook, self.notice_of(dead), step);
+        // A lost cluster may have seen the same failure.
+        if hook.task.spec.delivery == Delivery::AtMostOnce && self.is_inherited(dead) {
+            self.add_doubt(task, Doubt::Start);
+        }
+    }
+
+    /// Returns a notice about one task, to which the caller adds the schedule or the job.
+    pub(crate) fn notice_of(&self, dead: TaskId) -> FailureNotice {
+        let may_read = self.version >= Version::V9;
+        let notice = FailureNotice { task: Some(dead), failed: 1, total: 1, may_read, ..FailureNotice::new() };
+        match self.state(dead) {
+            Some(TaskState::Failed { message, .. }) => {
+                FailureNotice { error: cut(&message, ERROR_MAX).into(), ..notice }
+            }
+            Some(TaskState::Lost { .. }) => FailureNotice { is_lost: true, ..notice },
+            _ => notice,
+        }
+    }
+
+    /// Submits the task of a hook.
+    pub(crate) fn fire(&mut self, hook: &Hook, notice: FailureNotice, step: &mut Step<'_>) -> TaskId {
+        let TaskDefinition { spec, plan, options } = &hook.task;
+        let dead = notice.task.filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
+        let options = Options { hook_for: Some(Box::new(notice)), ..options.clone() };
+        let task = self.record(spec, (*plan != TaskPlan::default()).then_some(plan), Some(&options.into()), step).task;
+        if self.version >= Version::V9 {
+            self.deepen(task, Depth::HOOK, step);
+            if let Some(dead) = dead {
+                self.pin(task, dead);
+            }
+        }
+        task
+    }
+
+    /// Counts the failed hooks of tasks, for at most 1,000 of the kinds that begin with the prefix.
+    pub(crate) fn failed_hooks(&self, prefix: &str) -> Vec<FailedHooks> {
+        let mut by_kind = BTreeMap::new();
+        for (&example, kind) in self.dead_hooks.0.iter().rev().take(VISITED_MAX) {
+            if kind.starts_with(prefix) && self.lineages.successor(example).is_none() {
+                by_kind.entry(kind).or_insert_with(|| FailedHooks { kind: kind.clone(), tasks: 0, example }).tasks += 1;
+            }
+        }
+        by_kind.into_values().take(MAX_PAGE).collect()
+    }
+}
+
+impl State {
+    /// Returns the task about which a hook tells, if it has a record and the hook may read it (N8).
+    #[doc(hidden)]
+    pub fn failed_task(&self, hook: TaskId, part: TaskPart) -> Option<TaskDetails> {
+        let hook = self.tasks.records.get(&hook)?.record();
+        let task = hook.options.hook_for().filter(|notice| notice.may_read)?.task?;
+        self.tasks.details(&[task], part, self.time).pop()?
+    }
+}

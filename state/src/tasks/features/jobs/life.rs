@@ -1,0 +1,126 @@
+//! The stop, the end and the removal of jobs.
+//!
+//! A stop is one change of the job's status, after which no member is granted. `Expire` then cancels the members in
+//! portions. A removal is a stop that also frees the name; `Expire` removes the members when the job has ended.
+
+use super::records::{Chore, Phase};
+use super::{JobStop, Jobs, PORTION};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, JobId, TaskId};
+use crate::{ClusterChange, FailureNotice, Step};
+
+impl Tasks {
+    /// Stops or ends the jobs that a command has changed, if their counts demand it, and reports the changes.
+    pub(crate) fn settle_jobs(&mut self, step: &mut Step<'_>) {
+        while let Some(&id) = self.jobs.changed.first() {
+            self.settle_job(id, step);
+            self.jobs.changed.remove(&id);
+            step.changes.push(ClusterChange::Job(id));
+        }
+    }
+
+    /// Does a portion of the chores that are due at `time`.
+    pub(crate) fn tend_jobs(&mut self, time: ClusterTime, step: &mut Step<'_>) {
+        // A member that has just ended must count as a change, or its job would seem idle.
+        self.settle_jobs(step);
+        for left in (1..=PORTION).rev() {
+            let Some(&(_, id)) = self.jobs.due.get_min().filter(|(due, _)| *due <= time) else { break };
+            let status = self.jobs.statuses[&id];
+            let (_, chore) = status.next_chore(&self.jobs.records[&id]).expect("it is in the index");
+            match chore {
+                Chore::Cancel(phase) => {
+                    let task = self.jobs.first_task((id, 1), &[phase]).expect("the counts agree with the index");
+                    let reason = match status.is_cancelled() {
+                        // A parent that has ended keeps its jobs until their members have stopped.
+                        true if status.is_owned && status.is_removed => PARENT_RESTARTED,
+                        true if status.is_owned => PARENT_ENDED,
+                        true => CANCELLED,
+                        false => TOO_MANY_FAILURES,
+                    };
+                    self.cancel(task, reason, step).expect("the member has not ended");
+                }
+                Chore::Prioritize => return self.prioritize(id, left, step),
+                Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
+                Chore::Expire => self.jobs.begin_removal(id),
+                Chore::Remove if status.counts.total() > 0 => self.discard_member((id, status.counts.total())),
+                Chore::Remove => self.jobs.remove(id),
+            }
+        }
+    }
+
+    fn settle_job(&mut self, id: JobId, step: &mut Step<'_>) {
+        let mut status = self.jobs.statuses[&id];
+        status.advance(step.time);
+        let is_over = (status.is_closed || status.is_cancelled()) && status.counts.unfinished() == 0;
+        if !is_over && self.jobs.records[&id].settings.max_failures.is_some_and(|most| status.failures >= most) {
+            status.stop.get_or_insert(JobStop::Failures);
+        }
+        let is_ending = is_over && status.ended.is_none();
+        if is_ending {
+            status.ended = Some(step.time);
+            status.hook_task = self.report_failure(id, step).or(status.hook_task);
+            status.has_new_failure = false;
+        }
+        self.jobs.edit(id, |stored| *stored = status);
+        self.share_room(id);
+        if let Some(parent) = self.jobs.owner(id).filter(|_| is_ending) {
+            self.on_children_ended(parent, id, step);
+        }
+    }
+
+    /// Tells the limits how many further members of a job may start (J13).
+    pub(super) fn share_room(&mut self, id: JobId) {
+        let room = self.jobs.room.get(&id).filter(|_| self.jobs.statuses[&id].ended.is_none());
+        self.permits.set_room(id, room.copied());
+    }
+
+    /// Submits the hook of a job that is ending, if the job has failed (J9).
+    fn report_failure(&mut self, id: JobId, step: &mut Step<'_>) -> Option<TaskId> {
+        let (job, status) = (self.jobs.records[&id].clone(), self.jobs.statuses[&id]);
+        let hook = job.settings.on_failure.as_deref()?;
+        let cause = match status.stop {
+            Some(JobStop::Cancelled) if !is_on(Bug::CancelFiresJobHook) => return None,
+            Some(JobStop::Abandoned) => FailureNotice { error: ABANDONED.into(), ..FailureNotice::new() },
+            _ if status.has_new_failure => self.notice_of(self.jobs.first_task((id, 1), &Phase::DEAD)?),
+            _ => return None,
+        };
+        let (failed, total) = (status.counts.dead(), status.counts.total());
+        let kind = cause.task.and_then(|task| self.kind_of(task));
+        let may_read = kind.zip(job.hook_prefix.as_ref()).is_some_and(|(kind, prefix)| kind.starts_with(prefix));
+        Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, may_read, ..cause }, step))
+    }
+}
+
+impl Jobs {
+    /// Records that a task of a job's hook, or its replay, is done or dead (N3).
+    pub(in crate::tasks) fn follow_hook(&mut self, name: &str, task: TaskId, is_dead: bool) {
+        let Some(&id) = self.names.get(name) else { return };
+        // An earlier task may belong to a removed job with this name.
+        if self.statuses[&id].hook_task.is_some_and(|last| last <= task) {
+            let has_failed = is_dead && self.records[&id].settings.on_failure.is_some();
+            self.edit(id, |status| status.failed_hook = has_failed.then_some(task));
+        }
+    }
+
+    /// Cancels a job, unless it has ended.
+    pub(super) fn stop(&mut self, id: JobId, why: JobStop) {
+        if self.statuses[&id].ended.is_none() {
+            self.edit(id, |status| (status.stop, status.reserve) = (Some(why), 0));
+        }
+    }
+
+    pub(super) fn begin_removal(&mut self, id: JobId) {
+        self.stop(id, JobStop::Cancelled);
+        let job = self.records[&id].clone();
+        self.names_of(job.owner.is_some()).remove(job.name.as_str());
+        self.edit(id, |status| status.is_removed = true);
+    }
+}
+
+// The state stores these texts, so they never change.
+const CANCELLED: &str = "its job was cancelled";
+const PARENT_ENDED: &str = "its parent has ended";
+const PARENT_RESTARTED: &str = "its parent has restarted";
+const TOO_MANY_FAILURES: &str = "its job has stopped after too many failures";
+const ABANDONED: &str = "the job was never closed, and has had no work for a day";

@@ -1,0 +1,147 @@
+//! The ties between the members of jobs and their tasks.
+
+use std::borrow::Cow;
+
+use super::records::{JobItem, Member, MemberKey, Phase, Status};
+use super::{JobCounts, JobMembership, Jobs};
+use crate::bounds::{MAX_FORGOTTEN, MAX_LINE, QUOTAS, check_size};
+use crate::mutants::{Bug, is_on};
+use crate::numbered::Numbered as _;
+use crate::tasks::{Record, Removal, Tasks};
+use crate::types::{JobId, TaskId};
+use crate::{Refused, TaskStage};
+
+impl Tasks {
+    /// Updates the counts of a task's job, after the task has changed its state or its attempt has stopped.
+    pub(in crate::tasks) fn follow_member(&mut self, task: TaskId) {
+        if let Some(&(key, before)) = self.jobs.by_task.get(&task)
+            && let Some(after) = self.phase_of(task).filter(|after| *after != before)
+        {
+            self.jobs.move_member(task, key, before, after);
+        }
+    }
+
+    /// Returns true if the task has ended, and a replay or a retry of its job could run it again.
+    pub(in crate::tasks) fn is_repeatable(&self, task: TaskId) -> bool {
+        let ended = self.records.get(&task).filter(|stored| stored.stage().is_final());
+        ended
+            .map(|stored| stored.record())
+            .is_some_and(|it| it.is_replayable(self.version) || it.options.job().is_some())
+    }
+
+    /// Marks those of these tasks as delivered that are ended members of the job (J14).
+    pub(super) fn deliver_members(&mut self, id: JobId, tasks: &[TaskId]) -> Result<(), Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        for task in tasks {
+            if self.jobs.by_task.get(task).is_some_and(|&((job, _), phase)| job == id && phase.is_final()) {
+                self.reports.deliver(*task);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a job or a member from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(in crate::tasks) fn restore_job(&mut self, item: JobItem) -> bool {
+        let is_sound = match item {
+            JobItem::Job(id, job, status) => {
+                let has_own_name =
+                    status.is_removed || !self.jobs.names_of(job.owner.is_some()).contains_key(job.name.as_str());
+                let is_known = job.check_known().and(job.settings.check_known()).is_ok();
+                let is_sound =
+                    has_own_name && is_known && status.reserve <= *QUOTAS.end() && !self.jobs.records.contains_key(&id);
+                if is_sound {
+                    self.jobs.insert(id, job, Status { counts: JobCounts::default(), stopping: 0, ..*status });
+                }
+                is_sound
+            }
+            JobItem::Member(key, member) => self.restore_member(key, member),
+        };
+        std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room(id));
+        is_sound
+    }
+
+    fn restore_member(&mut self, key: MemberKey, member: Member) -> bool {
+        let (Some(status), Some(phase)) = (self.jobs.statuses.get(&key.0), self.phase_of(member.task)) else {
+            return false;
+        };
+        let record = self.records[&member.task].record();
+        let is_sound = key.1 == status.counts.total() + 1
+            && record.options.job().map(JobMembership::key) == Some(key)
+            && (status.ended.is_none() || phase.is_final())
+            && member.summary.len() <= MAX_LINE
+            && member.source.as_ref().is_none_or(|line| line.check().is_ok());
+        if is_sound {
+            let task = member.task;
+            self.jobs.insert_member(key, member, phase);
+            self.settle(task);
+        }
+        is_sound
+    }
+
+    /// Returns the record of the task of a member that exists.
+    pub(super) fn record_of_member(&self, key: MemberKey) -> Cow<'_, Record> {
+        self.records[&self.jobs.members[&key].task].record()
+    }
+
+    /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
+    pub(super) fn discard_member(&mut self, key: MemberKey) {
+        let task = self.jobs.remove_member(key).task;
+        if self.remove(task, Removal::Discard).is_none() {
+            self.settle(task);
+        }
+    }
+
+    fn phase_of(&self, task: TaskId) -> Option<Phase> {
+        let is_stopping =
+            (self.stopping.has(task) || self.workflows.is_closing(task)) && !is_on(Bug::JobOverlooksStops);
+        Some(match (self.stage(task)?, is_stopping) {
+            (TaskStage::Pending, false) => Phase::Pending,
+            (TaskStage::Pending | TaskStage::Assigned, _) => Phase::Running,
+            (_, true) => Phase::Stopping,
+            (TaskStage::Done, _) => Phase::Done,
+            (TaskStage::Failed, _) => Phase::Failed,
+            (TaskStage::Cancelled, _) => Phase::Cancelled,
+            (TaskStage::Lost, _) => Phase::Lost,
+        })
+    }
+}
+
+impl Jobs {
+    pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: Phase) {
+        self.by_task.insert(member.task, (key, phase));
+        self.by_phase.insert((id, phase, number));
+        self.count_member(key, &member, |sum, bytes| *sum += bytes);
+        self.members.insert(&key, member);
+        self.edit(id, |status| status.count(phase, |count| *count += 1));
+    }
+
+    pub(super) fn remove_member(&mut self, key @ (id, number): MemberKey) -> Member {
+        let member = self.members.remove(&key).expect("the caller has found it");
+        self.count_member(key, &member, |sum, bytes| *sum -= bytes);
+        let (_, phase) = self.by_task.remove(&member.task).expect("each member is in the index");
+        self.by_phase.remove(&(id, phase, number));
+        self.edit(id, |status| status.count(phase, |count| *count -= 1));
+        member
+    }
+
+    fn move_member(&mut self, task: TaskId, key @ (id, number): MemberKey, before: Phase, after: Phase) {
+        self.by_task.insert(task, (key, after));
+        self.by_phase.remove(&(id, before, number));
+        self.by_phase.insert((id, after, number));
+        let has_died = Phase::DEAD.contains(&after);
+        let has_finished = before != Phase::Pending && (has_died || after == Phase::Done);
+        self.edit(id, |status| {
+            status.count(before, |count| *count -= 1);
+            status.count(after, |count| *count += 1);
+            status.pace.finished += u64::from(has_finished);
+            status.failures += u64::from(has_died);
+            status.has_new_failure |= has_died;
+        });
+    }
+}
+
+impl JobMembership {
+    pub(super) fn key(&self) -> MemberKey {
+        (self.id, self.number)
+    }
+}

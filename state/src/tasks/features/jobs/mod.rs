@@ -1,0 +1,286 @@
+//! Jobs: numbered sets of ordinary tasks, each with a name, settings and counts.
+//!
+//! A client opens a job, adds its **members** in parts, and closes it. The job ends when all members have ended and
+//! stopped. A retry gives a member a new task under the same number.
+//!
+//! This file has the tables and their indexes, and `records` their rows. `upload` and `retry` execute the `requests` of
+//! clients, and `queries` answers with `views`. `members` ties tasks to jobs, and `life` stops, ends and removes jobs.
+//! `settings` changes a running job, and `owned` has the jobs of steps.
+//!
+//! # Invariants
+//!
+//! * The members of a job have the numbers from 1 to their count. Each has one task, whose record has the input and
+//!   does not expire (J3 in `docs/internals/rules.md`).
+//! * Counts and indexes follow from the rows and the tasks, so a snapshot does not store them.
+//! * No step visits more than a fixed number of members.
+
+mod life;
+mod members;
+mod owned;
+mod queries;
+mod records;
+mod requests;
+mod retry;
+mod settings;
+mod sizes;
+mod source_line;
+mod upload;
+mod views;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+pub(crate) use self::records::{Job, JobItem};
+use self::records::{Member, MemberKey, Phase, Status};
+pub use self::requests::{
+    JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, MemberFilter, MemberRange, NewJob,
+};
+use self::sizes::Sizes;
+pub use self::source_line::SourceLine;
+pub(crate) use self::upload::Allowance;
+pub use self::views::{
+    JobAnswer, JobCounts, JobMembership, JobPace, JobSettings, JobStop, JobView, MemberView, Retried,
+};
+use crate::answer::require;
+use crate::image::Item;
+use crate::mutants::{Bug, is_on};
+use crate::table::Table;
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, JobId, TaskId};
+use crate::{Answer, RefusalCode, Refused, Step};
+
+/// All jobs and their members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Jobs {
+    records: Table<Arc<Job>>,
+    statuses: Table<Status>,
+    members: Table<Member>,
+    sizes: Sizes,
+    /// The jobs of clients that are not being removed.
+    names: OrdMap<Arc<str>, JobId>,
+    /// The same for the jobs of steps.
+    owned: OrdMap<Arc<str>, JobId>,
+    /// The jobs of removed steps that have not ended, by their owners.
+    leftovers: OrdSet<(TaskId, JobId)>,
+    by_task: OrdMap<TaskId, (MemberKey, Phase)>,
+    by_phase: OrdSet<(JobId, Phase, u64)>,
+    /// The jobs by the time of their next chore.
+    due: OrdSet<(ClusterTime, JobId)>,
+    /// The [room](Status::room) of the jobs that have a limit, a pause or a stop.
+    room: OrdMap<JobId, i64>,
+    /// The jobs that the present command has changed. It is empty between commands.
+    changed: BTreeSet<JobId>,
+}
+
+impl Tasks {
+    /// Executes a client's operation on a job.
+    pub(crate) fn change_job(
+        &mut self,
+        job: &JobRef,
+        action: &JobAction,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<Answer, Refused> {
+        let id = match (self.jobs.find(job), action) {
+            (Err(Refused::NotFound), JobAction::Open(new)) if job.id.is_none() => {
+                self.jobs.create(&job.name, new, self.version, allowance, step)?
+            }
+            (found, _) => found?,
+        };
+        let owner = self.jobs.owner(id);
+        require(owner.is_none(), RefusalCode::JOB_OWNED, owner.unwrap_or_default().0)?;
+        match action {
+            JobAction::Open(new) => self.jobs.compare(id, new)?,
+            JobAction::Configure(settings) => self.configure_job(id, settings, allowance, step)?,
+            JobAction::Add { first, tasks } => self.add_members((id, *first), tasks, allowance, step)?,
+            JobAction::Close { total } => self.jobs.close(id, *total)?,
+            JobAction::Cancel => self.jobs.stop(id, JobStop::Cancelled),
+            JobAction::Deliver(tasks) => self.deliver_members(id, tasks)?,
+            JobAction::Retry(retry) => {
+                return self.retry_members(id, retry, allowance, step).map(JobAnswer::Retried).map(Answer::Jobs);
+            }
+            JobAction::Remove => {
+                self.jobs.begin_removal(id);
+                return Ok(Answer::Ok);
+            }
+        }
+        self.settle_jobs(step);
+        Ok(Answer::Jobs(JobAnswer::Job(Box::new(self.jobs.view(id)))))
+    }
+}
+
+impl Jobs {
+    pub(in crate::tasks) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Returns true if this is the present task of a member.
+    pub(in crate::tasks) fn has(&self, task: TaskId) -> bool {
+        self.by_task.contains_key(&task)
+    }
+
+    /// Returns the job whose member this task is.
+    pub(in crate::tasks) fn of(&self, task: TaskId) -> Option<JobId> {
+        self.by_task.get(&task).map(|((id, _), _)| *id)
+    }
+
+    /// Returns the pending tasks of the job of a task, from that member on.
+    pub(in crate::tasks) fn pending_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+        self.by_task.get(&task).into_iter().flat_map(move |&((id, first), _)| {
+            let pending = self.by_phase.range((id, Phase::Pending, first)..=(id, Phase::Pending, u64::MAX));
+            pending.map(move |&(_, _, number)| self.members[&(id, number)].task)
+        })
+    }
+
+    pub(in crate::tasks) fn name(&self, id: JobId) -> &str {
+        &self.records[&id].name
+    }
+
+    pub(in crate::tasks) fn max_running(&self, id: JobId) -> Option<u32> {
+        self.records[&id].settings.max_running
+    }
+
+    /// Returns true if the task's job lets no further member start (J4, J5, J15).
+    pub(in crate::tasks) fn holds_back(&self, task: TaskId) -> bool {
+        self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
+    }
+
+    /// Returns the limit of the task's job, if the task waits and the job has reached it.
+    pub(in crate::tasks) fn reached_limit(&self, task: TaskId) -> Option<u32> {
+        let ((id, _), phase) = self.by_task.get(&task)?;
+        self.max_running(*id).filter(|_| *phase == Phase::Pending && self.holds_back(task) && !self.pauses(task))
+    }
+
+    /// Returns true if the task waits, and its job is paused.
+    pub(in crate::tasks) fn pauses(&self, task: TaskId) -> bool {
+        self.by_task
+            .get(&task)
+            .is_some_and(|((id, _), phase)| *phase == Phase::Pending && self.records[id].settings.is_paused)
+    }
+
+    /// Returns the priority of the task's job, if that has one.
+    pub(in crate::tasks) fn priority_for(&self, task: TaskId) -> Option<i32> {
+        self.records[&self.of(task)?].settings.priority
+    }
+
+    /// Returns the room of the jobs that have a limit, a pause or a stop. The copy is cheap.
+    pub(in crate::tasks) fn room(&self) -> OrdMap<JobId, i64> {
+        self.room.clone()
+    }
+
+    /// Returns the time of the first chore.
+    pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        self.due.get_min().map(|(time, _)| *time)
+    }
+
+    /// Returns the size of all rows and reserves, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.records.bytes() + self.statuses.bytes() + self.members.bytes()
+    }
+
+    /// Returns the hash of all rows. It is zero if there are none, as in builds without jobs.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.records.digest().wrapping_add(self.statuses.digest()).wrapping_add(self.members.digest())
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let jobs = self.records.into_rows().zip(self.statuses.into_rows());
+        let jobs = jobs.map(|((id, job), (_, status))| JobItem::Job(id, job, Box::new(status)));
+        jobs.chain(self.members.into_rows().map(|(key, member)| JobItem::Member(key, member))).map(Item::Job)
+    }
+
+    fn find(&self, job: &JobRef) -> Result<JobId, Refused> {
+        // A client may have taken the name before the step. Then the id tells them apart.
+        let owned = self.owned.get(job.name.as_str()).copied();
+        let named = owned.filter(|_| owned == job.id).or_else(|| self.names.get(job.name.as_str()).copied());
+        let id = named.or(owned).ok_or(Refused::NotFound)?;
+        require(job.id.is_none_or(|known| known == id), RefusalCode::JOB_REPLACED, 0).map(|()| id)
+    }
+
+    /// Returns the lowest numbers of the members in these phases, from `first` on.
+    fn numbers(&self, (id, first): MemberKey, phases: &[Phase], limit: usize) -> Vec<u64> {
+        let of = |&phase: &Phase| self.by_phase.range((id, phase, first)..=(id, phase, u64::MAX)).take(limit);
+        let mut numbers: Vec<u64> = phases.iter().flat_map(of).map(|&(.., number)| number).collect();
+        numbers.sort_unstable();
+        numbers.truncate(limit);
+        numbers
+    }
+
+    /// Returns the task of the first member in one of these phases, from `first` on.
+    fn first_task(&self, (id, first): MemberKey, phases: &[Phase]) -> Option<TaskId> {
+        self.numbers((id, first), phases, 1).pop().map(|number| self.members[&(id, number)].task)
+    }
+
+    fn phase(&self, key: MemberKey) -> Option<Phase> {
+        self.members.get(&key).map(|member| self.by_task[&member.task].1)
+    }
+
+    /// Adds a job without members.
+    fn insert(&mut self, id: JobId, job: Arc<Job>, status: Status) {
+        let is_owned = job.owner.is_some();
+        if !status.is_removed {
+            self.names_of(is_owned).insert(job.name.as_str().into(), id);
+        }
+        self.records.insert(&id, job);
+        self.put(id, Status { is_owned, ..status });
+    }
+
+    fn names_of(&mut self, is_owned: bool) -> &mut OrdMap<Arc<str>, JobId> {
+        if is_owned { &mut self.owned } else { &mut self.names }
+    }
+
+    /// Removes a job that has neither a name nor members.
+    fn remove(&mut self, id: JobId) {
+        self.unindex(id);
+        self.records.remove(&id);
+        self.statuses.remove(&id);
+        self.changed.remove(&id);
+    }
+
+    /// Replaces the record of a job.
+    fn redefine(&mut self, id: JobId, job: Job) {
+        let status = self.unindex(id);
+        self.records.insert(&id, Arc::new(job));
+        self.put(id, status);
+    }
+
+    /// Changes the status of a job.
+    fn edit(&mut self, id: JobId, change: impl FnOnce(&mut Status)) {
+        let mut status = self.unindex(id);
+        change(&mut status);
+        self.put(id, status);
+    }
+
+    fn unindex(&mut self, id: JobId) -> Status {
+        let status = self.statuses[&id];
+        if let Some((time, _)) = status.next_chore(&self.records[&id]) {
+            self.due.remove(&(time, id));
+        }
+        self.count_job(id, &status, |sum, bytes| *sum -= bytes);
+        self.room.remove(&id);
+        if let Some(leftover) = self.leftover(id, &status) {
+            self.leftovers.remove(&leftover);
+        }
+        status
+    }
+
+    fn put(&mut self, id: JobId, status: Status) {
+        let job = &self.records[&id];
+        if let Some((time, _)) = status.next_chore(job) {
+            self.due.insert((time, id));
+        }
+        if let Some(room) = status.room(&job.settings).filter(|_| !is_on(Bug::IgnoresJobRoom)) {
+            self.room.insert(id, room);
+        }
+        self.leftovers.extend(self.leftover(id, &status));
+        self.count_job(id, &status, |sum, bytes| *sum += bytes);
+        self.statuses.insert(&id, status);
+        self.changed.insert(id);
+    }
+}
+
+/// The number of members that one step cancels, retries, prioritizes or removes. A longer step would delay heartbeats (F28).
+const PORTION: usize = 1_024;

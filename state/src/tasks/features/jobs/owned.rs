@@ -1,0 +1,121 @@
+//! The jobs that steps own. Their members are the children of a task (W6 in `docs/internals/rules.md`).
+//!
+//! Clients read such a job by its name, like any other. It is in no list, and only its owner changes and removes it.
+
+use std::sync::Arc;
+
+use super::records::{Job, MemberKey, Status};
+use super::upload::Allowance;
+use super::{JobCounts, JobStop, JobTask, Jobs, require};
+use crate::bounds::{MAX_BATCH, check_size, full};
+use crate::tasks::Tasks;
+use crate::types::{JobId, TaskId};
+use crate::{NewChildren, RefusalCode, Refused, Step};
+
+impl Tasks {
+    /// Adds those of these members that a job lacks, and closes it after the last one.
+    pub(in crate::tasks) fn add_to_owned_job(
+        &mut self,
+        (id, first): MemberKey,
+        tasks: &[JobTask],
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let expected = self.jobs.records.get(&id).ok_or(Refused::NotFound)?.expected;
+        self.add_members((id, first), tasks, allowance, step).map_err(as_full)?;
+        let total = self.jobs.statuses[&id].counts.total();
+        if expected == Some(total) {
+            self.jobs.close(id, total)?;
+        }
+        self.settle_jobs(step);
+        Ok(())
+    }
+}
+
+impl Jobs {
+    /// Creates a job, unless it would refuse this first part. If its members come in several parts, it reserves room for all of them, as far as the first part
+    /// tells. Otherwise, many parents could each submit a half.
+    pub(in crate::tasks) fn create_owned(
+        &mut self,
+        owner: TaskId,
+        name: &str,
+        part: &NewChildren,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<JobId, Refused> {
+        let job = Job { owner: Some(owner), expected: Some(part.total), ..Job::new(name.to_owned(), step.time) };
+        require(part.tasks.len() as u64 <= part.total, RefusalCode::JOB_TOTAL, part.total)?;
+        check_size(part.tasks.len(), MAX_BATCH)?;
+        job.clone().accept((JobId(0), 1), &part.tasks)?;
+        let (count, weights) = (part.tasks.len() as u64, part.tasks.iter().map(JobTask::weight).sum::<u64>());
+        let charge = job.charge(part.total, weights.checked_div(count).unwrap_or(0) * part.total);
+        self.check_room(charge + job.bytes(), allowance).map_err(as_full)?;
+        let id = JobId(step.grant().0);
+        self.insert(
+            id,
+            Arc::new(job),
+            Status { reserve: if count < part.total { charge } else { 0 }, ..Status::default() },
+        );
+        Ok(id)
+    }
+
+    pub(in crate::tasks) fn owner(&self, id: JobId) -> Option<TaskId> {
+        self.records.get(&id)?.owner
+    }
+
+    /// Returns the task whose step owns this one.
+    pub(in crate::tasks) fn parent_of(&self, task: TaskId) -> Option<TaskId> {
+        self.owner(self.of(task)?)
+    }
+
+    pub(in crate::tasks) fn counts(&self, id: JobId) -> Option<JobCounts> {
+        self.statuses.get(&id).map(|status| status.counts)
+    }
+
+    pub(in crate::tasks) fn is_closed(&self, id: JobId) -> bool {
+        self.statuses.get(&id).is_some_and(|status| status.is_closed)
+    }
+
+    /// Returns true if the end of its owner has stopped a job.
+    pub(in crate::tasks) fn is_cut_short(&self, id: JobId) -> bool {
+        self.statuses.get(&id).is_some_and(|status| status.stop.is_some())
+    }
+
+    /// Cancels the members that have not ended.
+    pub(in crate::tasks) fn stop_owned(&mut self, id: JobId) {
+        if self.owner(id).is_some() {
+            self.stop(id, JobStop::Cancelled);
+        }
+    }
+
+    /// Returns true if children from before a restart of this task have not ended and stopped.
+    pub(in crate::tasks) fn has_leftovers(&self, owner: TaskId) -> bool {
+        !self.leftovers.is_empty()
+            && self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
+    }
+
+    /// Returns the entry of a job with this status among the leftovers.
+    pub(super) fn leftover(&self, id: JobId, status: &Status) -> Option<(TaskId, JobId)> {
+        if status.is_removed && status.ended.is_none() { Some((self.owner(id)?, id)) } else { None }
+    }
+
+    /// Gives a job to another owner.
+    pub(in crate::tasks) fn pass_on(&mut self, id: JobId, owner: TaskId) {
+        self.redefine(id, Job { owner: Some(owner), ..Job::clone(&self.records[&id]) });
+    }
+
+    /// Begins to remove a job, unless it has passed to another owner.
+    pub(in crate::tasks) fn remove_owned(&mut self, id: JobId, owner: TaskId) {
+        if self.owner(id) == Some(owner) {
+            self.begin_removal(id);
+        }
+    }
+}
+
+/// Turns the refusal of a job without room into that of a step.
+fn as_full(refused: Refused) -> Refused {
+    match &refused {
+        Refused::Coded(refusal) if matches!(refusal.code, RefusalCode::JOB_QUOTA | RefusalCode::JOB_BUSY) => full(),
+        _ => refused,
+    }
+}

@@ -1,0 +1,117 @@
+//! Answers to queries about jobs. The cost of none grows with the size of a job.
+
+use std::ops::Bound;
+
+use super::records::{Job, MemberKey, Phase};
+use super::{JobAnswer, JobQuery, JobView, Jobs, MemberFilter, MemberRange, MemberView};
+use crate::bounds::{fitting_page, page_len};
+use crate::numbered::Numbered as _;
+use crate::tasks::Tasks;
+use crate::types::{JobId, TaskId};
+use crate::version::Version;
+use crate::{Refused, TaskStage, TaskState};
+
+impl Tasks {
+    pub(crate) fn query_jobs(&self, query: &JobQuery) -> Result<JobAnswer, Refused> {
+        let view = |id, from| Box::new(self.jobs.view_from((id, from)));
+        match query {
+            JobQuery::Jobs { prefix, after, limit } => Ok(JobAnswer::Jobs(self.jobs.page(prefix, after, *limit))),
+            JobQuery::Job(job) | JobQuery::Await(job) => self.jobs.find(job).map(|id| JobAnswer::Job(view(id, 1))),
+            JobQuery::Members(job, range) | JobQuery::AwaitMembers(job, range) => {
+                self.jobs.find(job).map(|id| JobAnswer::Members(view(id, range.from), self.page_of_members(id, *range)))
+            }
+        }
+    }
+
+    fn page_of_members(&self, id: JobId, range: MemberRange) -> Vec<MemberView> {
+        let (first, limit) = (range.from.max(1), page_len(range.limit));
+        let all = (first..=self.jobs.statuses[&id].counts.total()).take(limit);
+        let has_ended = |number: &u64| self.jobs.phase((id, *number)).is_some_and(Phase::is_final);
+        let numbers: Vec<u64> = match range.filter {
+            MemberFilter::All => all.collect(),
+            MemberFilter::Ended => all.take_while(has_ended).collect(),
+            MemberFilter::Dead => self.jobs.numbers((id, first), &Phase::DEAD, limit),
+        };
+        let members = numbers.into_iter().map(|number| self.member_view((id, number), range.with_outputs));
+        fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
+    }
+
+    /// Returns the first member of a job with its output, if it takes at most so many bytes of an answer.
+    pub(in crate::tasks) fn first_member(&self, id: JobId, most: usize) -> Option<MemberView> {
+        let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
+        (bytes <= most).then_some(member)
+    }
+
+    /// Returns a member, and an upper bound of its size in an answer.
+    fn member_view(&self, key: MemberKey, with_output: bool) -> (MemberView, usize) {
+        let record = self.record_of_member(key);
+        let notes = self.reports.notes_of(record.id());
+        let summary = self.jobs.members[&key].summary.to_string();
+        let mut member = MemberView {
+            summary_is_input: self.version >= Version::V9 && record.spec().payload == summary,
+            summary,
+            source: self.jobs.members[&key].source.as_deref().cloned(),
+            warning: notes.warning.filter(|_| record.state().stage() == TaskStage::Done),
+            cancelled_output: notes.output.filter(|_| with_output),
+            is_delivered: notes.is_delivered,
+            ..MemberView::new(key.1, record.view())
+        };
+        let mut bytes = record.shown_bytes() + member.fields_size();
+        if !with_output
+            && let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &mut member.task.state
+        {
+            bytes -= std::mem::take(output).len();
+        }
+        (member, bytes)
+    }
+}
+
+impl Jobs {
+    pub(super) fn view(&self, id: JobId) -> JobView {
+        self.view_from((id, 1))
+    }
+
+    /// Returns the job for a reader at this member. The reader does not wait for an earlier one that runs again.
+    fn view_from(&self, (id, from): MemberKey) -> JobView {
+        let Job { name, created, signature, description, settings, kinds, expected, owner, .. } =
+            Job::clone(&self.records[&id]);
+        let status = &self.statuses[&id];
+        JobView {
+            signature,
+            description,
+            expires: status.expires(&settings).filter(|_| owner.is_none()),
+            owner,
+            settings,
+            kinds,
+            expected,
+            is_closed: status.is_closed,
+            stop: status.stop,
+            ended: status.ended,
+            pace: status.pace,
+            hook_task: status.hook_task,
+            first_unfinished: self.first_unfinished((id, from)),
+            ..JobView::new(id, name, status.counts, created)
+        }
+    }
+
+    /// Returns the task of the first member that has not ended, from this one on.
+    pub(in crate::tasks) fn first_unfinished(&self, from: MemberKey) -> Option<TaskId> {
+        self.first_task(from, &[Phase::Pending, Phase::Running])
+    }
+
+    /// Returns the jobs whose names begin with the prefix, each with the task of its hook if that has failed.
+    pub(in crate::tasks) fn hooks<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, Option<TaskId>)> {
+        self.listed(prefix, "").map(move |id| (self.name(id), self.statuses[&id].failed_hook))
+    }
+
+    fn page(&self, prefix: &str, after: &str, limit: u32) -> Vec<JobView> {
+        let ids = self.listed(prefix, after).take(page_len(limit));
+        fitting_page(ids, |id| self.records[id].bytes() as usize).map(|id| self.view(id)).collect()
+    }
+
+    fn listed<'a>(&'a self, prefix: &'a str, after: &'a str) -> impl Iterator<Item = JobId> {
+        let begin = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let names = self.names.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        names.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, id)| *id)
+    }
+}

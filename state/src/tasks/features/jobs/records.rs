@@ -1,0 +1,247 @@
+//! The stored rows of jobs, and the decisions that follow from one job's status.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{JobCounts, JobPace, JobSettings, JobStop, SourceLine};
+use crate::bounds::MIN_KEEP;
+use crate::digest::Tag;
+use crate::mutants::{Bug, is_on};
+use crate::numbered::{Numbered as _, numbered};
+use crate::table::Row;
+use crate::types::{ClusterTime, JobId, TaskId};
+
+numbered! {
+    /// The part of a job that rarely changes. [`JobView`](super::JobView) describes the fields.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct Job {
+        pub(super) name: String,
+        pub(super) created: ClusterTime,
+    } and {
+        1, V8 => pub(super) signature: String,
+        2, V8 => pub(super) description: String,
+        3, V8 => pub(super) settings: JobSettings,
+        4, V8 => pub(super) kinds: BTreeSet<String>,
+        5, V8 => pub(super) expected: Option<u64>,
+        6, V8 => pub(super) owner: Option<TaskId>,
+        /// The beginning of the kinds that its hook may read. It is decided when the hook is set (N8).
+        7, V9 => pub(super) hook_prefix: Option<String>,
+        /// The first member that a new priority has not reached, and the last task from before that priority.
+        8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
+    }
+}
+
+/// The part of a job that changes with its members. It is small, because each change hashes it again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Status {
+    pub(super) is_closed: bool,
+    pub(super) is_removed: bool,
+    pub(super) stop: Option<JobStop>,
+    pub(super) ended: Option<ClusterTime>,
+    /// The time of the last change.
+    pub(super) changed: ClusterTime,
+    /// True if members have run since that time.
+    pub(super) is_busy: bool,
+    pub(super) pace: JobPace,
+    /// The number of members that have died since the last retry.
+    pub(super) failures: u64,
+    /// True if a member has died since the last end.
+    pub(super) has_new_failure: bool,
+    pub(super) hook_task: Option<TaskId>,
+    /// The last dead task of the hook, until a later one is done or the hook changes.
+    pub(super) failed_hook: Option<TaskId>,
+    /// The quota for the members that are still expected, in bytes.
+    pub(super) reserve: u64,
+    #[serde(skip)]
+    pub(super) counts: JobCounts,
+    /// The number of members in [`Phase::Stopping`].
+    #[serde(skip)]
+    pub(super) stopping: u64,
+    /// True if the job has an owner. It then neither expires nor is abandoned.
+    #[serde(skip)]
+    pub(super) is_owned: bool,
+}
+
+/// A job, and the number of one of its members.
+pub(super) type MemberKey = (JobId, u64);
+
+/// A member of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(super) task: TaskId,
+    pub(super) summary: Arc<str>,
+    pub(super) source: Option<Arc<SourceLine>>,
+}
+
+/// The stage of a member's task, with regard to stopping attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Pending,
+    /// The task has not ended, and has a live or a stopping attempt.
+    Running,
+    /// The task has ended, but its last attempt may still run, or it is closing.
+    Stopping,
+    Done,
+    Failed,
+    Cancelled,
+    Lost,
+}
+
+/// The work that `Expire` does for a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Chore {
+    /// Cancels a member in this phase.
+    Cancel(Phase),
+    /// Gives further members the new priority of the job.
+    Prioritize,
+    /// Stops the job, because its client has not returned.
+    Abandon,
+    /// Begins the removal of the ended job.
+    Expire,
+    /// Removes the last member, or the job after all members.
+    Remove,
+}
+
+/// A record of a snapshot image. Members come after their job, in the order of their numbers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum JobItem {
+    Job(JobId, Arc<Job>, Box<Status>),
+    Member(MemberKey, Member),
+}
+
+impl Status {
+    /// Returns the number of further members that may start, if it is limited. Below zero, so many must end first.
+    pub(super) fn room(&self, settings: &JobSettings) -> Option<i64> {
+        let is_paused = settings.is_paused && !is_on(Bug::GrantsPausedJob);
+        let limit = if self.stop.is_some() || is_paused { 0 } else { settings.max_running? };
+        Some(i64::from(limit) - self.counts.running as i64)
+    }
+
+    /// Returns true if the job accepts no new members, and stops those that run.
+    pub(super) fn is_cancelled(&self) -> bool {
+        matches!(self.stop, Some(JobStop::Cancelled | JobStop::Abandoned))
+    }
+
+    /// Returns true if a stop has not reached all members yet. A retry would save the others from it.
+    pub(super) fn is_cancelling(&self) -> bool {
+        (self.stop.is_some() && self.counts.pending > 0) || (self.is_cancelled() && self.counts.running > 0)
+    }
+
+    /// Returns the time at which the job is removed, if it has ended.
+    pub(super) fn expires(&self, settings: &JobSettings) -> Option<ClusterTime> {
+        Some(self.ended? + settings.keep.unwrap_or(JobSettings::KEEP).max(MIN_KEEP))
+    }
+
+    /// Returns the next chore and its time.
+    pub(super) fn next_chore(&self, job: &Job) -> Option<(ClusterTime, Chore)> {
+        let at_once = |chore| Some((ClusterTime(0), chore));
+        let is_open = !self.is_closed && !self.is_cancelled();
+        match self.expires(&job.settings) {
+            _ if self.is_cancelled() && self.counts.running > self.stopping => at_once(Chore::Cancel(Phase::Running)),
+            _ if self.stop.is_some() && self.counts.pending > 0 => at_once(Chore::Cancel(Phase::Pending)),
+            Some(_) if self.is_removed => at_once(Chore::Remove),
+            _ if job.priority_cursor.is_some() => at_once(Chore::Prioritize),
+            _ if self.is_owned => None,
+            Some(time) => Some((time, Chore::Expire)),
+            None if is_open && self.counts.unfinished() == 0 => Some((self.changed + IDLE_MAX, Chore::Abandon)),
+            None => None,
+        }
+    }
+
+    /// Applies `change` to every count that includes a member in this phase.
+    pub(super) fn count(&mut self, phase: Phase, change: fn(&mut u64)) {
+        change(match phase {
+            Phase::Pending => &mut self.counts.pending,
+            Phase::Running | Phase::Stopping => &mut self.counts.running,
+            Phase::Done => &mut self.counts.done,
+            Phase::Failed => &mut self.counts.failed,
+            Phase::Cancelled => &mut self.counts.cancelled,
+            Phase::Lost => &mut self.counts.lost,
+        });
+        if phase == Phase::Stopping {
+            change(&mut self.stopping);
+        }
+    }
+
+    /// Records the time of a change, and adds the time since the last one to the pace.
+    pub(super) fn advance(&mut self, now: ClusterTime) {
+        let pace = &mut self.pace;
+        if self.is_busy {
+            pace.busy = pace.busy.saturating_add(Duration::from_millis(now.0.saturating_sub(self.changed.0)));
+        }
+        if pace.finished >= FULL_SAMPLE.finished && pace.busy >= FULL_SAMPLE.busy {
+            *pace = JobPace { finished: pace.finished / 2, busy: pace.busy / 2 };
+        }
+        (self.changed, self.is_busy) = (now, self.counts.running > 0);
+    }
+
+    /// Takes the stop and the end back, for a retry.
+    pub(super) fn resume(&mut self) {
+        // Failures are often much faster than the work itself.
+        if self.ended.take().is_some() {
+            self.pace = JobPace::default();
+        }
+        (self.stop, self.failures) = (None, 0);
+    }
+}
+
+impl Phase {
+    pub(super) const DEAD: [Self; 2] = [Self::Failed, Self::Lost];
+
+    /// Returns true if the task has ended and stopped.
+    pub(super) fn is_final(self) -> bool {
+        !matches!(self, Self::Pending | Self::Running | Self::Stopping)
+    }
+}
+
+impl Job {
+    /// Returns the size that the job counts for without its members, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        JOB_BYTES + (2 * self.name.len() + self.fields_size()) as u64
+    }
+}
+
+impl Row for Arc<Job> {
+    type Key = JobId;
+    const TAG: Tag = Tag::Job;
+
+    fn weight(&self, _: &JobId) -> u64 {
+        self.bytes()
+    }
+}
+
+impl Row for Status {
+    type Key = JobId;
+    const TAG: Tag = Tag::JobStatus;
+
+    fn weight(&self, _: &JobId) -> u64 {
+        self.reserve + RESULT_BYTES * self.counts.unfinished()
+    }
+}
+
+impl Row for Member {
+    type Key = MemberKey;
+    const TAG: Tag = Tag::JobMember;
+
+    fn weight(&self, _: &MemberKey) -> u64 {
+        MEMBER_BYTES + self.summary.len() as u64 + self.source.as_deref().map_or(0, SourceLine::weight)
+    }
+}
+
+/// The time after which an open job without work is abandoned.
+const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// A sample that has reached both numbers is halved, so that the rate follows a change of the workers.
+const FULL_SAMPLE: JobPace = JobPace { finished: 1_000, busy: Duration::from_secs(60) };
+
+/// Memory of a job in addition to its content, in bytes.
+const JOB_BYTES: u64 = 1024;
+
+/// Memory of a member and its indexes in addition to its summary and its task, in bytes.
+pub(super) const MEMBER_BYTES: u64 = 224;
+
+/// The quota that a member holds for its result, in bytes. Results may take twice the quota, so those of 1 KiB fit.
+pub(super) const RESULT_BYTES: u64 = 512;

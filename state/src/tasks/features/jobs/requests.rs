@@ -1,0 +1,280 @@
+//! Operations on jobs, and queries about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::SourceLine;
+use crate::bounds::{MAX_KEY, MAX_PACKED, TASK_BYTES, check_size};
+use crate::numbered::{Numbered as _, numbered};
+use crate::tasks::records::record::spec_weight;
+use crate::types::{JobId, TaskId};
+use crate::version::Version;
+#[cfg(doc)]
+use crate::{Answer, JobAnswer, JobView, RefusalCode};
+use crate::{Hook, Refused, TaskChanges, TaskDefinition, TaskPlan};
+
+/// The job that a request is about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobRef {
+    /// Its name.
+    pub name: String,
+    /// Its id, if the client knows it. Another job with the same name is then refused: [`RefusalCode::JOB_REPLACED`].
+    pub id: Option<JobId>,
+}
+
+/// A change of a job. Answered with [`JobAnswer::Job`], unless the variant names another answer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum JobAction {
+    /// Creates the job. If it exists, this only compares the signature and the number of tasks.
+    Open(Box<NewJob>),
+    /// Changes these settings, all or none.
+    Configure(Vec<JobSetting>),
+    /// Adds members, all or none. Those that exist are compared by kind and input.
+    Add {
+        /// The number of the first one, counted from 1.
+        first: u64,
+        /// Their tasks.
+        tasks: Vec<JobTask>,
+    },
+    /// Declares that the job has all its members.
+    Close {
+        /// Their number, as the client has counted them.
+        total: u64,
+    },
+    /// Gives ended members new tasks, a limited number at a time. Answered with [`JobAnswer::Retried`].
+    Retry(Box<JobRetry>),
+    /// Cancels all members that have not ended.
+    Cancel,
+    /// Cancels the job, frees its name, and removes its records. Answered with [`Answer::Ok`].
+    Remove,
+    /// Declares that the client has saved the outputs of at most 1,024 tasks, so that their files may give way. It
+    /// ignores all but the present tasks of ended members. Since [`Version::V9`].
+    Deliver(Vec<TaskId>),
+}
+
+numbered! {
+    /// A job to create.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct NewJob {} and {
+        /// The client's hash of everything that must not change when it resumes the job. At most 256 bytes.
+        1, V8 => pub signature: String,
+        /// A text for lists, such as the command. It is cut to 256 bytes.
+        2, V8 => pub description: String,
+        /// The settings that differ from the defaults.
+        3, V8 => pub settings: Vec<JobSetting>,
+        /// The exact number of members, if the client knows it. The job reserves quota for them.
+        4, V8 => pub tasks: Option<u64>,
+        /// An estimate of the sum of their [weights](JobTask::weight), in bytes.
+        5, V8 => pub bytes: u64,
+    }
+}
+
+/// A new value of one of the [settings](crate::JobSettings). `None` clears it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum JobSetting {
+    /// The number of members that run at the same time; at least 1.
+    MaxRunning(Option<u32>),
+    /// The time for which the ended job is stored; at most 30 days.
+    Keep(Option<Duration>),
+    /// The number of failed or lost members at which the job stops; at least 1.
+    MaxFailures(Option<u64>),
+    /// The task that is submitted when the job fails.
+    OnFailure(Option<Box<Hook>>),
+    /// True if no member shall start. Since [`Version::V9`].
+    Paused(bool),
+    /// The priority of all members that have not ended, and of later ones. Since [`Version::V9`].
+    Priority(i32),
+}
+
+/// The task of a new member.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobTask {
+    /// The task. It has no once key, session or schedule, and waits for no other task.
+    pub definition: TaskDefinition,
+    /// Its command or input in short. It is cut to 256 bytes.
+    pub summary: String,
+    /// The line from which a client has made it.
+    pub source: Option<SourceLine>,
+}
+
+numbered! {
+    /// The members to run again: by default, the failed and the cancelled ones.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct JobRetry {
+        /// All [kinds of the job](JobView::kinds). The client must be allowed to submit them.
+        pub kinds: BTreeSet<String>,
+    } and {
+        /// True if lost members run again, too.
+        1, V8 => pub with_lost: bool,
+        /// Only these members, also if they are done. At most 1,024.
+        2, V8 => pub numbers: Option<BTreeSet<u64>>,
+        /// The `next` of the previous answer, or zero in the first request.
+        3, V8 => pub after: u64,
+        /// The form of [`TaskChanges::resources`] in version 8.
+        4, V8 => pub resources: BTreeMap<String, u64>,
+        /// The new options of the members.
+        5, V9 => pub changes: TaskChanges,
+        /// The tasks of the `numbers`, as the client knows them. A member with a newer task does not run again.
+        6, V9 => pub tasks: Option<BTreeSet<TaskId>>,
+    }
+}
+
+/// A query about jobs. The state answers at once; the replica does the waiting.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum JobQuery {
+    /// One job. Answered with [`JobAnswer::Job`].
+    Job(JobRef),
+    /// One job, after it has ended. Answered with [`JobAnswer::Job`].
+    Await(JobRef),
+    /// Jobs in the order of their names. Answered with [`JobAnswer::Jobs`], which is empty only at the end.
+    Jobs {
+        /// Only names that begin with this.
+        prefix: String,
+        /// Only names after this one.
+        after: String,
+        /// The greatest number of jobs in the answer.
+        limit: u32,
+    },
+    /// Members in the order of their numbers. Answered with [`JobAnswer::Members`].
+    Members(JobRef, MemberRange),
+    /// The same, as soon as the range has a member or the job has ended.
+    AwaitMembers(JobRef, MemberRange),
+}
+
+/// The members on one page.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberRange {
+    /// The lowest number.
+    pub from: u64,
+    /// The greatest number of members. A page is shorter if their results are large.
+    pub limit: u32,
+    /// The condition.
+    pub filter: MemberFilter,
+    /// False if the outputs shall be left empty.
+    pub with_outputs: bool,
+}
+
+/// A condition for members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum MemberFilter {
+    /// All members.
+    All,
+    /// Those before the first one that has not ended.
+    Ended,
+    /// Those that have failed or were lost.
+    Dead,
+}
+
+impl JobRef {
+    /// Names a job.
+    #[must_use]
+    pub fn new(name: impl Into<String>, id: Option<JobId>) -> Self {
+        Self { name: name.into(), id }
+    }
+}
+
+impl JobRetry {
+    pub(super) fn all_changes(&self) -> TaskChanges {
+        let mut changes = self.changes.clone();
+        changes.resources.extend(self.resources.clone());
+        changes
+    }
+}
+
+impl JobAction {
+    /// Returns the first cluster version that has this action.
+    pub(crate) fn since(&self) -> Version {
+        let since = match self {
+            Self::Open(new) => new.settings.iter().map(JobSetting::since).max(),
+            Self::Configure(settings) => settings.iter().map(JobSetting::since).max(),
+            Self::Add { tasks, .. } => tasks.iter().map(|task| task.definition.options.fields_since()).max(),
+            Self::Retry(retry) => Some(retry.fields_since()),
+            Self::Deliver(_) => Some(Version::V9),
+            Self::Close { .. } | Self::Cancel | Self::Remove => None,
+        };
+        since.unwrap_or_default().max(Version::V8)
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        20 + match self {
+            Self::Open(new) => new.fields_size(),
+            Self::Configure(settings) => settings.iter().map(|it| 20 + it.hook().map_or(0, Hook::size)).sum(),
+            Self::Add { tasks, .. } => tasks.iter().map(JobTask::size).sum(),
+            Self::Retry(retry) => retry.fields_size() + retry.kinds.iter().map(|kind| 5 + kind.len()).sum::<usize>(),
+            Self::Deliver(tasks) => 10 * tasks.len(),
+            Self::Close { .. } | Self::Cancel | Self::Remove => 0,
+        }
+    }
+}
+
+impl JobSetting {
+    fn since(&self) -> Version {
+        match self {
+            Self::Paused(_) | Self::Priority(_) => Version::V9,
+            _ => self.hook().map_or(Version::V8, |hook| hook.task.options.fields_since()),
+        }
+    }
+
+    /// Returns the hook that this setting installs, if it does.
+    pub fn hook(&self) -> Option<&Hook> {
+        if let Self::OnFailure(hook) = self { hook.as_deref() } else { None }
+    }
+}
+
+impl JobTask {
+    /// Joins a task and its command or input in short.
+    #[must_use]
+    pub fn new(definition: TaskDefinition, summary: impl Into<String>) -> Self {
+        Self { definition, summary: summary.into(), source: None }
+    }
+
+    /// Returns an upper bound of the size in the log, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        6 + self.definition.size() + self.summary.len() + self.source.as_ref().map_or(0, SourceLine::size)
+    }
+
+    /// Returns the quota that it needs beyond what every member needs, in bytes. For most tasks, this is the length of
+    /// the kind, the input and the summary.
+    #[must_use]
+    pub fn weight(&self) -> u64 {
+        let TaskDefinition { spec, plan, options } = &self.definition;
+        let saved = if spec.payload.len() <= MAX_PACKED { TASK_BYTES } else { 0 };
+        let plan = if *plan == TaskPlan::default() { 0 } else { plan.weight() };
+        let source = self.source.as_ref().map_or(0, SourceLine::weight);
+        spec_weight(spec) - saved + plan + source + (options.size() + self.summary.len()) as u64
+    }
+}
+
+impl JobQuery {
+    /// Returns the name of the job, or the prefix of a list.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Jobs { prefix, .. } => prefix,
+            Self::Job(job) | Self::Await(job) | Self::Members(job, _) | Self::AwaitMembers(job, _) => &job.name,
+        }
+    }
+
+    /// Refuses a query that is too large.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        let after = if let Self::Jobs { after, .. } = self { after.len() } else { 0 };
+        check_size(self.name().len().max(after), MAX_KEY)
+    }
+}
+
+impl MemberRange {
+    /// Returns a range whose members have their outputs.
+    #[must_use]
+    pub fn new(from: u64, limit: u32, filter: MemberFilter) -> Self {
+        Self { from, limit, filter, with_outputs: true }
+    }
+}

@@ -1,0 +1,144 @@
+//! New tasks for ended members, by a retry of the job or by the replay of one dead task (J7).
+//!
+//! # Invariants
+//!
+//! * A member gets a new task only after the old one has ended and stopped.
+//! * The new task of a retry takes the place of the old record, so the quota refuses only texts that the retry adds.
+//! * If the old record must stay, the new task is its successor. So no replay repeats the member.
+
+use std::collections::BTreeSet;
+
+use super::records::{Member, MemberKey, Phase, Status};
+use super::upload::Allowance;
+use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
+use crate::bounds::{check_size, check_spec, fitting_page};
+use crate::numbered::Numbered as _;
+use crate::tasks::definition::owners::Owner;
+use crate::tasks::{Removal, Tasks};
+use crate::types::{JobId, TaskId};
+use crate::{Options, PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
+
+impl Tasks {
+    /// Gives a portion of the chosen members new tasks, and lets the job go on.
+    pub(super) fn retry_members(
+        &mut self,
+        id: JobId,
+        retry: &JobRetry,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<Retried, Refused> {
+        retry.check_known()?;
+        let changes = retry.all_changes();
+        changes.check()?;
+        require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
+        let status = self.jobs.statuses[&id];
+        // A stop between two portions is newer than the retry.
+        if retry.after > 0 && status.stop.is_some() {
+            return Ok(Retried { count: 0, next: None });
+        }
+        require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
+        let numbers = self.jobs.chosen(id, retry)?;
+        let tasks = numbers.iter().take(PORTION).map(|&number| {
+            let old = self.jobs.members[&(id, number)].task;
+            let mut task = self.repetition_of(old, Owner::Submission, &changes);
+            // All releases must cut the same portion, and these options count for its size.
+            let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
+            task.options = Options { job, depth, has_steps, resumes, ..task.options };
+            (task, self.workflows.bytes_of(old))
+        });
+        let tasks = fitting_page(tasks, |(task, steps)| task.size() + steps);
+        let tasks: Vec<TaskDefinition> = tasks.map(|(task, _)| task).collect();
+        tasks
+            .iter()
+            .try_for_each(|task| check_spec(&task.spec).and(PackedOptions::from(task.options.clone()).check()))?;
+        self.check_drains(&tasks, allowance.pauses)?;
+        let (portion, rest) = numbers.split_at(tasks.len());
+        self.check_growth(id, portion, &tasks, &changes, allowance)?;
+
+        let goes_on = !portion.is_empty() || !status.is_closed;
+        if goes_on && (retry.after == 0 || status.ended.is_some()) {
+            self.jobs.edit(id, Status::resume);
+        }
+        for (&number, task) in portion.iter().zip(tasks) {
+            self.retry_member(self.jobs.members[&(id, number)].task, task, step);
+        }
+        Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
+    }
+
+    /// Refuses the next tasks of these members if their further texts do not fit into the quota.
+    fn check_growth(
+        &self,
+        id: JobId,
+        numbers: &[u64],
+        tasks: &[TaskDefinition],
+        changes: &TaskChanges,
+        allowance: Allowance<'_>,
+    ) -> Result<(), Refused> {
+        let named = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
+        let growth = named.map(|(&number, task)| {
+            let old = self.record_of_member((id, number)).options.resources().unwrap_or_default();
+            task.options.resources.bytes().saturating_sub(old.bytes())
+        });
+        match growth.sum::<u64>() + changes.text_bytes() * tasks.len() as u64 {
+            0 => Ok(()),
+            bytes => self.jobs.check_room(bytes, allowance),
+        }
+    }
+
+    fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
+        self.mark_retry(old, &mut next);
+        self.run_again(old, next, step);
+        self.remove(old, Removal::Discard);
+    }
+}
+
+impl Jobs {
+    /// Returns true if this is the task of a member, and has ended but not stopped.
+    pub(in crate::tasks) fn is_stopping(&self, task: TaskId) -> bool {
+        self.lasting_member(task).is_some_and(|(_, phase)| phase == Phase::Stopping)
+    }
+
+    /// Lets the job of a member without a result go on, for a replay of that member. Returns the member.
+    pub(in crate::tasks) fn resume_for(&mut self, task: TaskId) -> Option<JobMembership> {
+        let ((id, number), _) =
+            self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != Phase::Done)?;
+        if !self.statuses[&id].is_cancelling() {
+            self.edit(id, Status::resume);
+        }
+        Some(JobMembership { id, name: self.name(id).to_owned(), number })
+    }
+
+    /// Gives a member the task that was just recorded.
+    pub(in crate::tasks) fn replace_task(&mut self, old: TaskId, task: TaskId) {
+        let (key, _) = self.by_task[&old];
+        let member = self.remove_member(key);
+        self.insert_member(key, Member { task, ..member }, Phase::Pending);
+    }
+
+    /// Returns the member with this task, unless its job is being removed.
+    fn lasting_member(&self, task: TaskId) -> Option<(MemberKey, Phase)> {
+        self.by_task.get(&task).copied().filter(|((id, _), _)| !self.statuses[id].is_removed)
+    }
+
+    /// Returns the numbers of the next members of a retry: one more than a portion, if there are so many.
+    fn chosen(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+        if let Some(numbers) = &retry.numbers {
+            return self.ended_among(id, numbers, retry);
+        }
+        let mut phases = vec![Phase::Failed, Phase::Cancelled];
+        phases.extend(retry.with_lost.then_some(Phase::Lost));
+        Ok(self.numbers((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
+    }
+
+    fn ended_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+        check_size(numbers.len(), PORTION)?;
+        let mut ended = Vec::new();
+        for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
+            let phase = self.phase((id, number)).filter(|phase| *phase != Phase::Lost || retry.with_lost);
+            require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
+            let is_meant = retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
+            ended.extend((is_meant && phase.is_some_and(Phase::is_final)).then_some(number));
+        }
+        Ok(ended)
+    }
+}

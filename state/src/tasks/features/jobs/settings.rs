@@ -1,0 +1,96 @@
+//! Changes of a job's settings.
+//!
+//! A pause is a limit of zero, so it visits no member (J15). A priority is part of each task and of its place in many
+//! queues, so a new one reaches the members in portions: the first at once, and the others with each `Expire` (J16).
+
+use super::records::{Job, Phase};
+use super::upload::Allowance;
+use super::{JobSetting, JobSettings, Jobs, PORTION, require};
+use crate::bounds::{MAX_KEEP, fitting_page};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{JobId, TaskId};
+use crate::{ClusterChange, RefusalCode, Refused, Step};
+
+impl Tasks {
+    /// Changes the settings of a job, all or none.
+    pub(super) fn configure_job(
+        &mut self,
+        id: JobId,
+        changes: &[JobSetting],
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        self.jobs.configure(id, changes, allowance)?;
+        if changes.iter().any(|change| matches!(change, JobSetting::Priority(_))) {
+            self.jobs.set_priority_cursor(id, Some((1, self.records.last_id())));
+            self.prioritize(id, PORTION, step);
+        }
+        Ok(())
+    }
+
+    /// Gives the priority of a job to at most so many further members that have not ended.
+    pub(super) fn prioritize(&mut self, id: JobId, most: usize, step: &mut Step<'_>) {
+        let job = &self.jobs.records[&id];
+        let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
+        let numbers = self.jobs.numbers((id, first), &[Phase::Pending, Phase::Running], most + 1);
+        let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
+        // The hash of each input is computed again, so their sizes bound the portion, too.
+        let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));
+        for &task in &tasks {
+            // A newer task has this priority already, or the one that its retry has chosen.
+            if task <= last_old && !is_on(Bug::KeepsOldPriority) {
+                self.set_priority(task, priority, step);
+            }
+        }
+        self.jobs.set_priority_cursor(id, numbers.get(tasks.len()).map(|&next| (next, last_old)));
+    }
+
+    fn set_priority(&mut self, id: TaskId, priority: i32, step: &mut Step<'_>) {
+        if self.records[&id].record().spec().priority == priority {
+            return;
+        }
+        self.permits.set_priority(id, priority);
+        self.requeue(id, |record| record.set_priority(priority));
+        let task = self.records[&id].record().for_master(&self.runners);
+        step.changes.push(ClusterChange::Prioritized(Box::new(task)));
+    }
+}
+
+impl Jobs {
+    fn set_priority_cursor(&mut self, id: JobId, priority_cursor: Option<(u64, TaskId)>) {
+        self.redefine(id, Job { priority_cursor, ..Job::clone(&self.records[&id]) });
+    }
+
+    fn configure(&mut self, id: JobId, changes: &[JobSetting], allowance: Allowance<'_>) -> Result<(), Refused> {
+        let old = &self.records[&id];
+        let hook_prefix = allowance.hook_prefix(&old.name, changes).or_else(|| old.hook_prefix.clone());
+        let job = Job { settings: old.settings.clone().with(changes)?, hook_prefix, ..Job::clone(old) };
+        // A full cluster must still let a user slow a job down.
+        if job.settings.on_failure != old.settings.on_failure {
+            self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
+            self.edit(id, |status| status.failed_hook = None);
+        }
+        self.redefine(id, job);
+        Ok(())
+    }
+}
+
+impl JobSettings {
+    /// Returns these settings after some changes, or refuses an invalid value.
+    pub(super) fn with(mut self, changes: &[JobSetting]) -> Result<Self, Refused> {
+        for change in changes {
+            match change.clone() {
+                JobSetting::MaxRunning(most) => self.max_running = most,
+                JobSetting::Keep(keep) => self.keep = keep,
+                JobSetting::MaxFailures(most) => self.max_failures = most,
+                JobSetting::OnFailure(hook) => self.on_failure = hook,
+                JobSetting::Paused(is_paused) => self.is_paused = is_paused,
+                JobSetting::Priority(priority) => self.priority = Some(priority),
+            }
+        }
+        self.on_failure.iter().try_for_each(|hook| hook.check())?;
+        let is_valid = self.max_running != Some(0) && self.max_failures != Some(0) && self.keep <= Some(MAX_KEEP);
+        require(is_valid, RefusalCode::JOB_SETTING, 0).map(|()| self)
+    }
+}

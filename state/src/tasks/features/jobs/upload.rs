@@ -1,0 +1,237 @@
+//! The creation of jobs, and the upload of their members.
+//!
+//! # Invariants
+//!
+//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2).
+//! * Members need no free quota as far as the reserve of their job covers them (J10).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
+use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
+use crate::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut};
+use crate::mutants::{Bug, is_on};
+use crate::numbered::Numbered as _;
+use crate::prefix_quotas::{Ceiling, Ceilings};
+use crate::sorting::CollectTree as _;
+use crate::tasks::Tasks;
+use crate::tokens::Tokens;
+use crate::types::JobId;
+use crate::version::Version;
+use crate::{ChildKey, Pauses, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition};
+
+/// The facts outside of the tasks that decide what a job may add.
+#[derive(Clone, Copy)]
+pub(crate) struct Allowance<'a> {
+    pub(crate) quota: Quota,
+    /// The size of all data, in bytes.
+    pub(crate) taken: u64,
+    /// The share of all tasks.
+    pub(crate) share: Share,
+    pub(crate) pauses: &'a Pauses,
+    /// The tokens, if the request can set a hook that reads tasks.
+    pub(crate) tokens: Option<&'a Tokens>,
+    pub(crate) ceilings: Ceilings<'a>,
+    /// The ceiling of the job's name.
+    pub(crate) of_job: Option<Ceiling<'a>>,
+}
+
+impl<'a> Allowance<'a> {
+    /// Returns an allowance without tokens and ceilings.
+    pub(crate) fn new(quota: Quota, taken: u64, share: Share, pauses: &'a Pauses) -> Self {
+        Self { quota, taken, share, pauses, tokens: None, ceilings: Ceilings::NONE, of_job: None }
+    }
+
+    /// Returns the bytes that the cluster has left for tasks.
+    fn free(self) -> u64 {
+        self.share.left().min(self.quota.left(self.taken))
+    }
+
+    /// Returns the prefix of the narrowest team that could have set the hook among these changes of a job.
+    pub(super) fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
+        let hook = changes.iter().rev().find_map(JobSetting::hook)?;
+        Some(self.tokens?.longest_prefix_for(&[job, &hook.task.spec.kind]).to_owned())
+    }
+}
+
+impl Jobs {
+    /// Creates a job, with a reserve for the members that it expects.
+    pub(super) fn create(
+        &mut self,
+        name: &str,
+        new: &NewJob,
+        version: Version,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<JobId, Refused> {
+        new.check_known()?;
+        check_size(name.len().max(new.signature.len()), MAX_KIND)?;
+        require(!name.is_empty() && !name.contains(char::is_control), RefusalCode::JOB_NAME, 0)?;
+        let job = Job {
+            signature: new.signature.clone(),
+            description: cut(&new.description, MAX_LINE).to_owned(),
+            settings: JobSettings::new().with(&new.settings)?,
+            expected: new.tasks,
+            hook_prefix: allowance.hook_prefix(name, &new.settings),
+            ..Job::new(name.to_owned(), step.time)
+        };
+        let mut reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
+        self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
+        if version >= Version::V9 && !is_on(Bug::ReservesAllRoom) {
+            // An upload may never come, so as much room stays free as all reserves take.
+            reserve = reserve.min(allowance.free().saturating_sub(job.bytes() + self.sizes.reserved) / 2);
+        }
+        let id = JobId(step.grant().0);
+        self.insert(id, Arc::new(job), Status { reserve, ..Status::default() });
+        Ok(id)
+    }
+
+    /// Refuses to resume a job with another signature or another number of members.
+    pub(super) fn compare(&self, id: JobId, new: &NewJob) -> Result<(), Refused> {
+        let (job, total) = (&self.records[&id], self.statuses[&id].counts.total());
+        require(job.signature == new.signature, RefusalCode::JOB_SIGNATURE, 0)?;
+        let Some(tasks) = new.tasks else { return Ok(()) };
+        let expected = job.expected.unwrap_or(tasks.max(total));
+        require(tasks == expected, RefusalCode::JOB_TOTAL, expected)
+    }
+
+    pub(super) fn close(&mut self, id: JobId, total: u64) -> Result<(), Refused> {
+        let (job, status) = (Job::clone(&self.records[&id]), self.statuses[&id]);
+        for known in job.expected.into_iter().chain([status.counts.total()]) {
+            require(total == known, RefusalCode::JOB_TOTAL, known)?;
+        }
+        if !status.is_closed {
+            self.redefine(id, Job { expected: Some(total), ..job });
+            self.edit(id, |status| (status.is_closed, status.reserve) = (true, 0));
+        }
+        Ok(())
+    }
+
+    /// Refuses to add so many bytes if they do not fit, and names the quota with which they would.
+    pub(super) fn check_room(&self, bytes: u64, allowance: Allowance<'_>) -> Result<(), Refused> {
+        let of_prefix = allowance.of_job.map_or(Ok(()), |ceiling| ceiling.check(bytes));
+        if of_prefix.is_ok() && bytes <= allowance.free() {
+            return Ok(());
+        }
+        let is_removing = self.names.len() + self.owned.len() < self.records.len();
+        require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
+        of_prefix?;
+        let needed = allowance.share.with(bytes).quota_for_tasks().max(allowance.taken.saturating_add(bytes));
+        let quota = needed.checked_next_multiple_of(1 << 20).unwrap_or(u64::MAX);
+        Err(Refusal { quota, ..Refusal::new(RefusalCode::JOB_QUOTA) }.into())
+    }
+}
+
+impl Tasks {
+    /// Adds those of these members that the job lacks, all or none.
+    pub(super) fn add_members(
+        &mut self,
+        (id, first): MemberKey,
+        tasks: &[JobTask],
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let fresh = self.skip_known((id, first), tasks)?;
+        if fresh.is_empty() {
+            return Ok(());
+        }
+        let (mut job, status) = (Job::clone(&self.jobs.records[&id]), self.jobs.statuses[&id]);
+        let (total, count, most) = (status.counts.total(), fresh.len() as u64, job.expected.unwrap_or(u64::MAX));
+        require(total + count <= most, RefusalCode::JOB_TOTAL, most)?;
+        require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
+
+        fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
+        let mut members = job.accept((id, total + 1), fresh)?;
+        self.give_child_keys((id, total + 1), &mut members);
+        self.check_drains(&members, allowance.pauses)?;
+        let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
+        self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
+        // A task counts by its kind, which may have another prefix than the job.
+        let growth = fresh.iter().map(|task| (task.definition.spec.kind.as_str(), job.charge(1, task.weight())));
+        let is_foreign = |kind: &str| allowance.of_job.is_none_or(|ceiling| !ceiling.covers(kind));
+        allowance.ceilings.check(&*self, growth.filter(|&(kind, _)| is_foreign(kind)))?;
+
+        let before = self.bytes();
+        self.jobs.redefine(id, job);
+        for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
+            let task = self.record(&task.spec, Some(&task.plan), Some(&task.options.into()), step).task;
+            let member = Member { task, summary: cut(summary, MAX_LINE).into(), source: source.clone().map(Arc::new) };
+            self.jobs.insert_member((id, number), member, Phase::Pending);
+        }
+        let used = self.bytes().saturating_sub(before);
+        self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
+        Ok(())
+    }
+
+    /// Refuses tasks of a draining kind.
+    pub(super) fn check_drains(&self, tasks: &[TaskDefinition], pauses: &Pauses) -> Result<(), Refused> {
+        tasks.iter().try_for_each(|task| pauses.check_submission(std::slice::from_ref(&task.spec), self))
+    }
+
+    /// Compares the first tasks with the members that exist, and returns the others.
+    fn skip_known<'a>(&self, (id, first): MemberKey, tasks: &'a [JobTask]) -> Result<&'a [JobTask], Refused> {
+        check_size(tasks.len(), MAX_BATCH)?;
+        let next = self.jobs.statuses[&id].counts.total() + 1;
+        require((1..=next).contains(&first), RefusalCode::JOB_GAP, next)?;
+        let (known, fresh) = tasks.split_at(tasks.len().min((next - first) as usize));
+        for (number, task) in (first..).zip(known) {
+            let is_same = self.record_of_member((id, number)).has_work_of(&task.definition.spec);
+            require(is_same, RefusalCode::JOB_MEMBER_DIFFERS, number)?;
+        }
+        Ok(fresh)
+    }
+
+    /// Returns the memory of the queues that these members add, in bytes.
+    fn bytes_of_queues(&self, members: &[TaskDefinition]) -> u64 {
+        let needs: BTreeSet<Requirements> = members.iter().map(Requirements::of_definition).collect_tree();
+        needs.iter().filter(|need| self.queues.waiting().queue(need).is_none()).map(Requirements::bytes).sum()
+    }
+}
+
+impl Job {
+    /// Adds the kinds of these tasks and of their hooks, and returns the tasks as the members from this one on.
+    pub(super) fn accept(&mut self, (id, first): MemberKey, tasks: &[JobTask]) -> Result<Vec<TaskDefinition>, Refused> {
+        let members = (first..).zip(tasks).map(|(number, task)| self.member((id, number), &task.definition));
+        let members = members.collect::<Result<Vec<_>, _>>()?;
+        self.kinds.extend(members.iter().map(|task| task.spec.kind.clone()));
+        let hooks = members.iter().filter_map(|task| task.options.on_failure.as_ref()?.unpack());
+        self.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
+        require(self.kinds.len() <= KINDS_MAX, RefusalCode::JOB_KINDS, 0).map(|()| members)
+    }
+
+    /// Returns a task as a member of this job, or refuses one that a retry could not repeat.
+    fn member(&self, (id, number): MemberKey, task: &TaskDefinition) -> Result<TaskDefinition, Refused> {
+        task.check()?;
+        let TaskDefinition { mut spec, plan, mut options } = task.clone().lifted();
+        let has_owner = options.attached_to.is_some() || options.schedule.is_some() || options.replay_of.is_some();
+        require(!has_owner && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
+        spec.priority = self.settings.priority.unwrap_or(spec.priority);
+        options.is_child = self.owner.is_some();
+        if !options.is_child {
+            // Tenants take turns, so a large job blocks no other work (J11).
+            options.tenant.get_or_insert_with(|| self.name.clone());
+        }
+        options.job = Some(JobMembership { id, name: self.name.clone(), number });
+        Ok(TaskDefinition { spec, plan, options })
+    }
+
+    /// Returns the quota that so many members need, if their [weights](JobTask::weight) have this sum.
+    pub(super) fn charge(&self, members: u64, weights: u64) -> u64 {
+        let key = if self.owner.is_some() { ChildKey::BYTES } else { 0 };
+        // Each record has the name twice: as its job and as its tenant.
+        members.saturating_mul(MEMBER_CHARGE + key + 2 * self.name.len() as u64).saturating_add(weights)
+    }
+}
+
+/// The greatest number of task kinds in one job.
+const KINDS_MAX: usize = 16;
+
+/// An upper bound of the encoded record of a new member without its texts, in bytes.
+const ENCODED_BYTES: u64 = 224;
+
+/// The quota that every member needs, in bytes.
+const MEMBER_CHARGE: u64 = QUEUED_BYTES + ENCODED_BYTES + MEMBER_BYTES + RESULT_BYTES;
+
+/// The part of a reserve that is for the queues of the members, in bytes.
+const QUEUES_BYTES: u64 = KINDS_MAX as u64 * QUEUE_BYTES;

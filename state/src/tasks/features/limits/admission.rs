@@ -1,0 +1,169 @@
+//! Admission of tasks under limits: the effect of `permits` on the queues of the master.
+//!
+//! A task that names limits is held back until it has its permits, like one with a start time. The master learns of it
+//! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
+//! its share of the work reaches. `Expire` does the rest.
+
+use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
+use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
+use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, NodeId, Revision, TaskId};
+use crate::version::Version;
+use crate::{ClusterChange, Refused, Requirements, Step, TaskStage, WorkerOffer};
+
+impl Tasks {
+    /// Sets or removes a limit. `room` is the number of bytes that may be added.
+    pub(crate) fn change_limit(&mut self, operation: &LimitOperation, room: u64) -> Result<(), Refused> {
+        match operation {
+            LimitOperation::Set { name, limit } => {
+                check_name(name)?;
+                limit.check()?;
+                if self.permits.limit(name).is_none() && LIMIT_BYTES + name.len() as u64 > room {
+                    return Err(full());
+                }
+                self.permits.set(name, Some(*limit));
+            }
+            LimitOperation::Remove(name) if self.permits.limit(name).is_none() => return Err(Refused::NotFound),
+            LimitOperation::Remove(name) => {
+                self.permits.set(name, None);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a page of limits after this name, in the order of their names.
+    pub(crate) fn limits(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
+        self.permits.page(after, limit, now)
+    }
+
+    /// Returns the limit with this name, if it is set or tasks name it.
+    pub fn limit(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
+        self.permits.view(name, now)
+    }
+
+    /// Returns the limits for which a task waits, if it waits for nothing else.
+    pub(crate) fn limit_wait(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
+        self.permits.wait_of(id, now)
+    }
+
+    /// Records whether a kind of task is paused. Tasks of a paused kind have no permits, unless a worker runs them.
+    pub(crate) fn pause_kind(&mut self, kind: &str, is_paused: bool) {
+        self.permits.pause(kind, is_paused);
+    }
+
+    /// Records the offer of a worker, or that it gets no tasks. Tasks that no worker can run have no permits.
+    pub(crate) fn set_offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) {
+        self.permits.offer(node, offer);
+    }
+
+    /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
+    /// from tasks that must not keep them. Each call handles at most `steps` tasks.
+    pub(crate) fn admit(&mut self, steps: usize, step: &mut Step<'_>) {
+        let steps = if self.version < Version::V4 { MAX_EXPIRED_AT_ONCE } else { steps.min(MAX_EXPIRED_AT_ONCE) };
+        for _ in 0..steps {
+            if self.permits.advance(step.time) {
+                continue;
+            }
+            if let Some(id) = self.permits.recall_next().or_else(|| self.permits.admit_next()) {
+                step.changes.extend(self.settle(id));
+            } else if !self.permits.move_stalled() {
+                break;
+            }
+        }
+    }
+
+    /// Leaves the permits of a task to others, because the master has no worker for it.
+    pub(crate) fn put_on_standby(&mut self, id: TaskId) {
+        self.permits.put_on_standby(id);
+    }
+
+    /// Returns true if a task waits for a worker without its permits.
+    pub(crate) fn is_on_standby(&self, id: TaskId) -> bool {
+        self.permits.is_on_standby(id)
+    }
+
+    /// Takes the permits for the grant of a task on standby. If they are in use, the task lines up for the next ones.
+    pub(in crate::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
+        let lined_up = self.permits.end_standby(id);
+        for &task in &lined_up {
+            self.settle(task);
+            // The master may have a grant in flight. It must not pause the task because of that refusal.
+            step.changes.push(ClusterChange::HeldBack(task));
+        }
+        if lined_up.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
+    }
+
+    /// Holds a new task back until it has the permits that it needs. Its plan was added before.
+    pub(in crate::tasks) fn add_limits(&mut self, id: TaskId, limits: &TaskLimits, priority: i32) {
+        if limits.is_empty() {
+            return;
+        }
+        let seat = (self.version >= Version::V4).then(|| PermitSeat::first(priority));
+        self.add_limited(id, LimitedTask::new(limits, priority), seat);
+    }
+
+    /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::tasks) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) -> bool {
+        let is_sound =
+            self.permits.limit(name).is_none() && limit.check().is_ok() && !name.is_empty() && name.len() <= MAX_KIND;
+        self.permits.restore_limit(name, limit, window);
+        is_sound
+    }
+
+    /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
+    pub(in crate::tasks) fn restore_limited(
+        &mut self,
+        id: TaskId,
+        task: LimitedTask,
+        seat: Option<PermitSeat>,
+    ) -> bool {
+        let is_planned = self.is_set_aside(id);
+        let fits = match (self.stage(id), task.stage) {
+            (_, stage) if self.stopping.has(id) => stage == Stage::Running,
+            (Some(TaskStage::Pending), Stage::Planned) => is_planned,
+            (
+                Some(TaskStage::Pending),
+                Stage::Later(_)
+                | Stage::InLine
+                | Stage::Admitted
+                | Stage::Paused
+                | Stage::Parked
+                | Stage::Standby
+                | Stage::Collecting,
+            ) => !is_planned,
+            (Some(TaskStage::Pending), Stage::Behind(_)) => !is_planned && !task.lines().is_empty(),
+            (Some(TaskStage::Assigned), Stage::Running) => true,
+            (_, Stage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
+            _ => false,
+        };
+        let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
+        if is_sound {
+            self.add_limited(id, task, seat);
+            if self.workflows.is_closing(id) && !self.stopping.has(id) {
+                self.permits.reserve_key(id, true);
+            }
+        }
+        is_sound
+    }
+
+    fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
+        task.seat = seat;
+        let key = task.one_per.as_deref().filter(|_| task.stage != Stage::Dead);
+        task.rank = match key {
+            Some(_) if self.is_undoing(id) => Rank::Undoing,
+            Some(key) if self.belongs_to_begun_run(id, key) => Rank::Begun,
+            _ => Rank::Plain,
+        };
+        if let Some(stored) = self.records.get(&id) {
+            let record = stored.record();
+            let (need, is_fresh) =
+                (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
+            // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
+            let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
+            task.describe(need, record.spec(), is_fresh);
+        }
+        self.permits.insert(id, task);
+        self.settle(id);
+    }
+}

@@ -1,0 +1,421 @@
+//! Permits: which tasks may run under the limits that they name, and the lines of the others.
+//!
+//! A task takes one permit of each limit that it names, all of them in one step. It gives them back when it ends, or
+//! when an attempt ends and the task must run again, but not before the attempt has stopped. For the next attempt, it lines up again.
+//!
+//! All lines have the same order: highest priority first, then by `turns`. A task may take its permits when it is the
+//! first in the lines of all its limits and each has room. The first of all tasks in line is first in each of its
+//! lines. So there is no deadlock, and no task is overtaken for ever.
+//!
+//! This file moves tasks between their stages. A waiting task passes `keys`, `lanes` and `gates` to reach the `lines`.
+//! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
+//! From version 9 on, `standby` and `lanes` let others pass a task that finds no worker, and `several` one that waits for
+//! another limit. `claims` keeps both from starving.
+//!
+//! # Invariants
+//!
+//! * Every index follows from `tasks` and from the limits. So a restored state decides like the original.
+//! * `ready` contains exactly the tasks that may take their permits. A change looks only at the first tasks of the
+//!   lines that it concerns.
+//! * The starts of one window, and the permits for starts that have not happened, are together at most the rate. So it
+//!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
+
+mod account;
+mod claims;
+mod gates;
+mod keys;
+mod lanes;
+mod limited_task;
+mod lines;
+mod needs;
+mod obstacles;
+mod recall;
+mod several;
+mod standby;
+mod turns;
+mod views;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use self::account::Account;
+pub(crate) use self::account::Window;
+use self::claims::Claims;
+use self::gates::Gates;
+use self::lanes::Lanes;
+use self::limited_task::Place;
+pub(in crate::tasks) use self::limited_task::Rank;
+pub(crate) use self::limited_task::{LimitedTask, Stage};
+use self::needs::Needs;
+use self::recall::Recalls;
+pub(in crate::tasks) use self::standby::Contests;
+use self::standby::Standby;
+pub(crate) use self::turns::PermitSeat;
+use self::turns::{Position, Turns};
+use super::Limit;
+use crate::bounds::LIMIT_BYTES;
+use crate::digest::Sum;
+use crate::image::Item;
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+
+/// All limits, and the tasks that name them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Permits {
+    tasks: OrdMap<TaskId, Arc<LimitedTask>>,
+    accounts: OrdMap<Arc<str>, Account>,
+    /// The lines of all limits.
+    lines: OrdSet<(Arc<str>, Position)>,
+    turns: Turns,
+    /// The tasks in line that have a key, by key.
+    keyed: OrdSet<(Arc<str>, Place)>,
+    /// The keys of the tasks that have their permits.
+    busy: OrdMap<Arc<str>, TaskId>,
+    /// The reserved keys, each with the lowest rank that gets it and the task that reserves it.
+    reserved: OrdSet<(Arc<str>, Reverse<Rank>, TaskId)>,
+    ready: OrdSet<Position>,
+    /// The tasks that must change their lines; see `several`.
+    stalled: OrdSet<Position>,
+    /// The tasks that wait for the time of their next attempt.
+    later: OrdSet<(ClusterTime, TaskId)>,
+    /// The limits whose rate may hold tasks back, by the end of the window.
+    used_up: OrdSet<(ClusterTime, Arc<str>)>,
+    needs: Needs,
+    recalls: Recalls,
+    gates: Gates,
+    lanes: Lanes,
+    standby: Standby,
+    claims: Claims,
+    version: Version,
+    /// Size of the tasks that have not ended, in bytes.
+    backlog: u64,
+    /// Size of everything else, in bytes.
+    others: u64,
+    digest: Sum,
+}
+
+impl Permits {
+    /// Adopts the rules of a cluster version.
+    pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
+        self.version = version;
+        let renewals = self.accounts.iter().filter_map(|(name, it)| Some((it.renewal(version)?, name.clone())));
+        self.used_up = renewals.collect();
+        if version >= Version::V4 {
+            self.follow_offers();
+        }
+    }
+
+    /// Returns the size of everything here, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.backlog + self.others
+    }
+
+    /// Returns the size of the limits of tasks that have not ended, in bytes.
+    pub(in crate::tasks) fn backlog(&self) -> u64 {
+        self.backlog
+    }
+
+    /// Returns the hash of all limits and limited tasks. It is zero if there are none, as in builds without limits.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns a cheap copy of the tasks that name limits.
+    pub(in crate::tasks) fn tasks(&self) -> OrdMap<TaskId, Arc<LimitedTask>> {
+        self.tasks.clone()
+    }
+
+    /// Returns true if the task names limits.
+    pub(in crate::tasks) fn knows(&self, id: TaskId) -> bool {
+        self.tasks.contains_key(&id)
+    }
+
+    /// Returns true if the task waits for its permits, or for the time at which it lines up for them.
+    pub(in crate::tasks) fn holds_back(&self, id: TaskId) -> bool {
+        self.tasks
+            .get(&id)
+            .is_some_and(|task| task.stage.is_waiting() || matches!(task.stage, Stage::Later(_) | Stage::Paused))
+    }
+
+    /// Returns the time at which there is something to admit, to recall or to advance.
+    pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() || self.next_stalled().is_some() {
+            return Some(ClusterTime(0));
+        }
+        let later = self.later.get_min().map(|(time, _)| *time);
+        later.into_iter().chain(self.used_up.get_min().map(|(end, _)| *end)).min()
+    }
+
+    /// Adds a task in any stage.
+    pub(in crate::tasks) fn insert(&mut self, id: TaskId, mut task: LimitedTask) {
+        for name in &mut task.names {
+            // Many tasks have the same names, and share their memory.
+            if let Some((known, _)) = self.accounts.get_key_value(&**name) {
+                *name = known.clone();
+            }
+        }
+        self.digest.add(task.digest(id));
+        if task.stage != Stage::Dead {
+            task.need = self.needs.add(task.need);
+        }
+        let task = Arc::new(task);
+        self.tasks.insert(id, task.clone());
+        if task.stage == Stage::Dead {
+            self.others += task.weight();
+            return;
+        }
+        self.backlog += task.weight();
+        if task.rank == Rank::Begun {
+            self.reserve(id, Rank::Begun, true);
+        }
+        self.index(id, &task, task.stage, true);
+        task.names.iter().for_each(|name| self.change(name, |account| account.named += 1));
+        self.enter(id, &task);
+    }
+
+    /// Lets a task wait for its permits. It gives back those that it has. Returns false if it names no limits.
+    fn line_up(&mut self, id: TaskId) -> bool {
+        let Some((before, task)) = self.set_stage(id, Stage::InLine) else { return false };
+        self.leave(id, &task, before);
+        let seat = self.next_seat(id, &task, before);
+        let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
+        self.stand(id, &task);
+        true
+    }
+
+    /// Takes a pending task out of all lines, and its permits back, until it lines up again.
+    pub(in crate::tasks) fn set_aside(&mut self, id: TaskId) {
+        self.move_to(id, Stage::Planned);
+    }
+
+    /// Lets a task wait for its permits, if it was set aside. After an attempt, it lines up at the time of the next one.
+    pub(in crate::tasks) fn take_up(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
+        if self.tasks.get(&id).is_none_or(|task| task.stage != Stage::Planned) {
+            return;
+        }
+        if let Some(time) = next_attempt {
+            self.move_to(id, Stage::Later(time));
+        } else {
+            self.line_up(id);
+        }
+    }
+
+    /// Handles one thing whose time has come: a window ends, a task lines up again, or it leaves the line because its
+    /// need is blocked or its job is full. Returns false if there is none.
+    pub(in crate::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
+        if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
+            self.change(&name, |account| account.window = None);
+            return true;
+        }
+        let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
+        due.is_some_and(|id| self.line_up(id)) || self.follow_pauses() || self.follow_jobs()
+    }
+
+    /// Gives the next task its permits, and returns it.
+    pub(in crate::tasks) fn admit_next(&mut self) -> Option<TaskId> {
+        let place @ Position { task: id, .. } = *self.ready.get_min()?;
+        let (_, task) = self.set_stage(id, Stage::Admitted)?;
+        self.take(id, &task);
+        self.step_out(id, &task);
+        // A task that has only collected its permits has missed no worker yet.
+        if !place.is_foremost() {
+            self.set_claim(id, false);
+        }
+        self.age(id, &task);
+        Some(id)
+    }
+
+    /// Counts the start of an attempt.
+    pub(in crate::tasks) fn on_start(&mut self, id: TaskId, now: ClusterTime) {
+        if self.tasks.get(&id).is_none_or(|task| task.stage != Stage::Admitted) {
+            return;
+        }
+        if let Some((_, task)) = self.set_stage(id, Stage::Running) {
+            self.end_first_try(id);
+            task.names.iter().for_each(|name| self.change(name, |account| account.start(now)));
+            if let Some(key) = &task.one_per {
+                self.compare_key(key);
+            }
+        }
+    }
+
+    /// Takes the permits of a task back that has ended. A repeatable task keeps the names of its limits.
+    pub(in crate::tasks) fn on_end(&mut self, id: TaskId, is_repeatable: bool) {
+        let Some((before, task)) = self.set_stage(id, Stage::Dead) else { return };
+        self.leave(id, &task, before);
+        task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
+        if task.rank == Rank::Begun {
+            self.reserve(id, Rank::Begun, false);
+        }
+        self.needs.remove(&task.need);
+        self.backlog -= task.weight();
+        self.others += task.weight();
+        if !is_repeatable {
+            return self.forget(id);
+        }
+        self.end_first_try(id);
+        if task.rank != Rank::Plain {
+            self.edit(id, |task| task.rank = Rank::Plain);
+        }
+    }
+
+    fn end_first_try(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.get_mut(&id) {
+            Arc::make_mut(task).first_try = None;
+        }
+    }
+
+    /// Removes a task that has ended.
+    pub(in crate::tasks) fn forget(&mut self, id: TaskId) {
+        if let Some(task) = self.tasks.remove(&id) {
+            self.digest.remove(task.digest(id));
+            self.others -= task.weight();
+        }
+    }
+
+    /// Sets or removes a limit.
+    pub(in crate::tasks) fn set(&mut self, name: &str, limit: Option<Limit>) {
+        let bytes = LIMIT_BYTES + name.len() as u64;
+        self.others -= if self.limit(name).is_some() { bytes } else { 0 };
+        self.others += if limit.is_some() { bytes } else { 0 };
+        let name: Arc<str> = name.into();
+        self.change(&name, |account| account.set(limit));
+    }
+
+    /// Adds a limit from a snapshot image.
+    pub(in crate::tasks) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) {
+        self.set(name, Some(limit));
+        let name: Arc<str> = name.into();
+        self.change(&name, |account| account.window = window);
+    }
+
+    /// Returns the limit with this name, if it is set.
+    pub(in crate::tasks) fn limit(&self, name: &str) -> Option<Limit> {
+        self.accounts.get(name).and_then(|account| account.limit)
+    }
+
+    /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let claims = self.claimants().into_iter().map(Item::PermitClaim);
+        let limit = |(name, account): (Arc<str>, Account)| Some(Item::Limit(name, account.limit?, account.window));
+        let tasks = self.tasks.into_iter().map(|(id, task)| match task.seat {
+            Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
+            None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
+        });
+        self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
+    }
+
+    /// Moves a task to a stage that needs no new seat.
+    fn move_to(&mut self, id: TaskId, stage: Stage) {
+        if let Some((before, task)) = self.set_stage(id, stage) {
+            self.leave(id, &task, before);
+            self.enter(id, &task);
+        }
+    }
+
+    /// Moves a task to another stage. Returns its previous stage. The caller updates everything else.
+    fn set_stage(&mut self, id: TaskId, stage: Stage) -> Option<(Stage, Arc<LimitedTask>)> {
+        let before = self.tasks.get(&id)?.stage;
+        let task = self.edit(id, |task| task.stage = stage)?;
+        self.index(id, &task, before, false);
+        self.index(id, &task, stage, true);
+        if !stage.may_have_claim() {
+            self.set_claim(id, false);
+        }
+        Some((before, task))
+    }
+
+    /// Changes the record of a task and its hash. Returns the new record.
+    fn edit(&mut self, id: TaskId, change: impl FnOnce(&mut LimitedTask)) -> Option<Arc<LimitedTask>> {
+        let task = self.tasks.get_mut(&id)?;
+        self.digest.remove(task.digest(id));
+        change(Arc::make_mut(task));
+        self.digest.add(task.digest(id));
+        Some(task.clone())
+    }
+
+    /// Applies the effects of the stage of a task.
+    fn enter(&mut self, id: TaskId, task: &LimitedTask) {
+        match task.stage {
+            Stage::Planned | Stage::Dead | Stage::Paused => {}
+            Stage::Later(time) => drop(self.later.insert((time, id))),
+            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.stand(id, task),
+            Stage::Standby => self.set_standby(id, task, true),
+            Stage::Admitted | Stage::Running => self.take(id, task),
+        }
+    }
+
+    /// Undoes the effects of a stage that a task has left.
+    fn leave(&mut self, id: TaskId, task: &LimitedTask, before: Stage) {
+        match before {
+            Stage::Planned | Stage::Dead | Stage::Paused => {}
+            Stage::Later(time) => drop(self.later.remove(&(time, id))),
+            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.step_out(id, task),
+            Stage::Standby => self.set_standby(id, task, false),
+            Stage::Admitted | Stage::Running => {
+                let queued = u64::from(before == Stage::Admitted);
+                for name in &task.names {
+                    self.change(name, |account| {
+                        account.taken -= u64::from(!is_on(Bug::KeepsPermits));
+                        account.queued -= queued;
+                    });
+                }
+                self.set_busy(id, task, false);
+            }
+        }
+    }
+
+    /// Takes the permits of a task that is admitted or runs.
+    fn take(&mut self, id: TaskId, task: &LimitedTask) {
+        self.set_busy(id, task, true);
+        let queued = u64::from(task.stage == Stage::Admitted);
+        for name in &task.names {
+            self.change(name, |account| {
+                account.taken += 1;
+                account.queued += queued;
+            });
+        }
+    }
+
+    /// Puts a task in line.
+    fn stand(&mut self, id: TaskId, task: &LimitedTask) {
+        self.note_turn(id, task, true);
+        let place = task.place(id);
+        match &task.one_per {
+            Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), place)))),
+            None => self.set_waiting(task.position(id), true),
+        }
+    }
+
+    /// Takes a task out of the line.
+    fn step_out(&mut self, id: TaskId, task: &LimitedTask) {
+        self.note_turn(id, task, false);
+        let place = task.place(id);
+        match &task.one_per {
+            Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), place)))),
+            None => self.set_waiting(task.position(id), false),
+        }
+    }
+
+    /// Changes a limit or its counts, and then finds out if the first task in its line is ready.
+    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Account)) {
+        let known = self.accounts.remove_with_key(name);
+        let (name, mut account) = known.unwrap_or_else(|| (name.clone(), Account::default()));
+        self.digest.remove(account.digest(&name));
+        if let Some(end) = account.renewal(self.version) {
+            self.used_up.remove(&(end, name.clone()));
+        }
+        change(&mut account);
+        self.digest.add(account.digest(&name));
+        if let Some(end) = account.renewal(self.version) {
+            self.used_up.insert((end, name.clone()));
+        }
+        if account != Account::default() {
+            self.accounts.insert(name.clone(), account);
+        }
+        self.review_first(&name);
+    }
+}

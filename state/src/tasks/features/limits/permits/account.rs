@@ -1,0 +1,100 @@
+//! The permits and the starts of one limit.
+
+use serde::{Deserialize, Serialize};
+
+use crate::digest::{Tag, fingerprint};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::features::limits::{Limit, LimitView};
+use crate::types::ClusterTime;
+use crate::version::Version;
+
+/// One limit, or a name that tasks use for one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) limit: Option<Limit>,
+    pub(super) window: Option<Window>,
+    /// Tasks that name it and have not ended.
+    pub(super) named: u64,
+    /// Those of them that have a permit.
+    pub(super) taken: u64,
+    /// Those of these that wait for a worker.
+    pub(super) queued: u64,
+}
+
+/// The starts that count for a rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    end: ClusterTime,
+    starts: u32,
+}
+
+impl Account {
+    /// Returns true if one more task may take a permit.
+    pub(super) fn has_room(&self) -> bool {
+        self.has_room_for(1)
+    }
+
+    pub(super) fn has_room_for(&self, tasks: u64) -> bool {
+        let at_once = self.limit.and_then(|limit| limit.at_once);
+        let taken = if is_on(Bug::CountsRunningOnly) { self.taken - self.queued } else { self.taken };
+        at_once.is_none_or(|most| taken + tasks <= u64::from(most)) && self.has_starts_for(tasks)
+    }
+
+    pub(super) fn is_used_up(&self) -> bool {
+        !self.has_starts_for(1)
+    }
+
+    fn has_starts_for(&self, tasks: u64) -> bool {
+        let rate = self.limit.and_then(|limit| limit.rate);
+        rate.is_none_or(|rate| self.queued + self.starts() + tasks <= u64::from(rate.starts))
+    }
+
+    fn starts(&self) -> u64 {
+        self.window.map_or(0, |window| window.starts.into())
+    }
+
+    /// Returns the time at which the window must end, because tasks may wait for that.
+    pub(super) fn renewal(&self, version: Version) -> Option<ClusterTime> {
+        // From version 9 on, the last start may be kept for a collector.
+        let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
+        self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
+    }
+
+    pub(super) fn start(&mut self, now: ClusterTime) {
+        self.queued -= 1;
+        let Some(rate) = self.limit.and_then(|limit| limit.rate) else { return };
+        match &mut self.window {
+            Some(window) if now < window.end => window.starts = window.starts.saturating_add(1),
+            window => *window = Some(Window { end: now + rate.per, starts: 1 }),
+        }
+    }
+
+    pub(super) fn set(&mut self, limit: Option<Limit>) {
+        let per = |limit: Option<Limit>| limit.and_then(|limit| limit.rate).map(|rate| rate.per);
+        if per(limit) != per(self.limit) {
+            self.window = None;
+        }
+        self.limit = limit;
+    }
+
+    /// Returns the hash of the limit. It is zero if the limit is not set.
+    pub(super) fn digest(&self, name: &str) -> u64 {
+        self.limit.map_or(0, |limit| fingerprint(Tag::Limit, &(name, limit, self.window)))
+    }
+
+    pub(super) fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
+        // From version 9 on, other tasks can get the permit of an admitted one. So only its grant uses it.
+        let queued = if version < Version::V9 { self.queued } else { 0 };
+        let taken = self.taken - self.queued + queued;
+        let window = self.window.filter(|window| now < window.end);
+        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| queued);
+        LimitView {
+            name: name.to_owned(),
+            limit: self.limit,
+            taken,
+            started: started + window.map_or(0, |window| u64::from(window.starts)),
+            renewed: window.map(|window| window.end),
+            waiting: self.named.saturating_sub(taken),
+        }
+    }
+}

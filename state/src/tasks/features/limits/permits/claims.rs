@@ -1,0 +1,64 @@
+//! Claims: a limit keeps one permit for the oldest task that has missed a start (M15).
+//!
+//! A task needs a worker and a permit of each limit at the same moment. If other tasks took each of these as soon as it
+//! is free, that moment might never come. So a task asks for the claims of its limits when `standby` refuses its grant,
+//! or when its turn in `several` was in vain.
+//!
+//! # Invariants
+//!
+//! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it in the end.
+//! * A task has the claims of all its limits or of none. So no two tasks keep permits from each other.
+//! * A task with a claim stands in line or is admitted.
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{LimitedTask, Permits};
+use crate::digest::{Tag, fingerprint};
+use crate::types::TaskId;
+
+/// The task that has the claim of each limit.
+pub(super) type Claims = OrdMap<Arc<str>, TaskId>;
+
+impl Permits {
+    /// Adds a claim from a snapshot image. Returns false if it is invalid.
+    pub(in crate::tasks) fn restore_claim(&mut self, id: TaskId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| task.stage.may_have_claim()) && self.claim(id)
+    }
+
+    /// Gives a task the claims of its limits, unless an older task has one of them. Returns true if it gets them.
+    pub(super) fn claim(&mut self, id: TaskId) -> bool {
+        let names = &self.tasks[&id].names;
+        let others: Vec<TaskId> = names.iter().filter_map(|name| self.claims.get(name)).copied().collect();
+        let is_oldest = !names.is_empty() && others.iter().all(|other| id < *other);
+        if is_oldest {
+            others.into_iter().for_each(|other| self.set_claim(other, false));
+            self.set_claim(id, true);
+        }
+        is_oldest
+    }
+
+    pub(super) fn set_claim(&mut self, id: TaskId, has_claim: bool) {
+        let Some(task) = self.tasks.get(&id).filter(|it| self.has_claim(id, it) != has_claim).cloned() else { return };
+        for name in &task.names {
+            let hash = fingerprint(Tag::PermitClaim, &(name, id));
+            if has_claim {
+                self.claims.insert(name.clone(), id);
+                self.digest.add(hash);
+            } else {
+                self.claims.remove(name);
+                self.digest.remove(hash);
+            }
+            self.review_first(name);
+        }
+    }
+
+    pub(super) fn has_claim(&self, id: TaskId, task: &LimitedTask) -> bool {
+        task.names.first().is_some_and(|name| self.claims.get(name) == Some(&id))
+    }
+
+    pub(super) fn claimants(&self) -> OrdSet<TaskId> {
+        self.claims.values().copied().collect()
+    }
+}

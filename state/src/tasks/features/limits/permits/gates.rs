@@ -1,0 +1,141 @@
+//! The gate between a job and the lines of the limits: members get permits only as far as their job lets them start.
+//!
+//! The members of a job with the same limits and priority form a **group**, of which only the first stands in the lines.
+//! If its turn comes while the job has no room, it is **parked**: it leaves the lines, and keeps its seat and its place
+//! among the tasks with its key. So one step takes a whole group out of the way of other tasks, and one brings it back.
+//!
+//! # Invariants
+//!
+//! * Every index follows from the tasks and the room of the jobs.
+//! * A member returns only while no task is ready. So one free place in a job does not bring all its groups back.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::lines::first;
+use super::recall::set;
+use super::turns::Position;
+use super::{LimitedTask, Permits, Stage};
+use crate::types::{JobId, TaskId};
+
+/// The members of jobs that name limits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Gates {
+    /// The number of further members that may start, for the jobs that limit it.
+    room: OrdMap<JobId, i64>,
+    /// The members that lead their lanes.
+    groups: OrdSet<(Group, Position)>,
+    /// The members that are admitted or on standby. No set is empty.
+    admitted: OrdMap<JobId, OrdSet<Position>>,
+    parked: OrdSet<(JobId, Position)>,
+    /// The jobs with more admitted members than room.
+    crowded: OrdSet<JobId>,
+    /// The jobs with a parked member, and room for it.
+    open: OrdSet<JobId>,
+}
+
+/// A job, the names of limits, and a priority.
+type Group = (JobId, Vec<Arc<str>>, Reverse<i32>);
+
+impl Gates {
+    /// Returns true if a member must lose its permits, or may return to the lines.
+    pub(super) fn has_work(&self) -> bool {
+        !self.crowded.is_empty() || !self.open.is_empty()
+    }
+
+    /// Returns an admitted member for which its job has no room.
+    pub(super) fn surplus(&self) -> Option<TaskId> {
+        Some(self.admitted.get(self.crowded.get_min()?)?.get_max()?.task)
+    }
+
+    /// Adds a member to the index of its stage, or removes it.
+    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: Stage, is_new: bool) {
+        let Some(job) = task.job else { return };
+        match stage {
+            Stage::Parked => set(&mut self.parked, &(job, task.position(id)), is_new),
+            Stage::Admitted | Stage::Standby => {
+                let admitted = self.admitted.entry(job).or_default();
+                set(admitted, &task.position(id), is_new);
+                if admitted.is_empty() {
+                    self.admitted.remove(&job);
+                }
+            }
+            _ => return,
+        }
+        self.review(job);
+    }
+
+    fn review(&mut self, job: JobId) {
+        let is_crowded = self.spare(job) < 0 && self.admitted.contains_key(&job);
+        let is_open = self.spare(job) > 0 && self.first_parked(job).is_some();
+        set(&mut self.crowded, &job, is_crowded);
+        set(&mut self.open, &job, is_open);
+    }
+
+    /// Returns the number of further members that may take their permits.
+    fn spare(&self, job: JobId) -> i64 {
+        let admitted = self.admitted.get(&job).map_or(0, OrdSet::len);
+        self.room.get(&job).map_or(i64::MAX, |room| room - admitted as i64)
+    }
+
+    fn first_parked(&self, job: JobId) -> Option<Position> {
+        first(&self.parked, &job)
+    }
+
+    fn first_of(&self, group: &Group) -> Option<Position> {
+        first(&self.groups, group)
+    }
+}
+
+impl Permits {
+    /// Records how many further members of a job may start, if that is limited.
+    pub(in crate::tasks) fn set_room(&mut self, job: JobId, room: Option<i64>) {
+        match room {
+            Some(room) => self.gates.room.insert(job, room),
+            None => self.gates.room.remove(&job),
+        };
+        self.gates.review(job);
+    }
+
+    /// Records whether a task leads its lane, and lets the first of its group stand in the lines of its limits.
+    pub(super) fn set_at_gate(&mut self, place: Position, is_waiting: bool) {
+        let Some(group) = self.group_of(place) else {
+            return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
+        };
+        let before = self.gates.first_of(&group);
+        set(&mut self.gates.groups, &(group.clone(), place), is_waiting);
+        let after = self.gates.first_of(&group);
+        if before != after {
+            before.into_iter().for_each(|place| self.leave_lines(place));
+            after.into_iter().for_each(|place| self.join_lines(place));
+        }
+    }
+
+    /// Parks the next ready task if its job has no room, or lets a parked one return. Returns false if it does neither.
+    pub(super) fn follow_jobs(&mut self) -> bool {
+        let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
+        let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.spare(job) <= 0);
+        if is_full {
+            self.set_stage(place.task, Stage::Parked);
+            self.leave_lines(place);
+        }
+        is_full
+    }
+
+    fn unpark_next(&mut self) -> bool {
+        let Some(place) = self.gates.open.get_min().and_then(|job| self.gates.first_parked(*job)) else { return false };
+        self.set_stage(place.task, Stage::InLine);
+        // Another task may have come before it meanwhile.
+        if self.group_of(place).and_then(|group| self.gates.first_of(&group)) == Some(place) {
+            self.join_lines(place);
+        }
+        true
+    }
+
+    fn group_of(&self, place: Position) -> Option<Group> {
+        let task = self.tasks.get(&place.task)?;
+        Some((task.job?, task.names.clone(), place.priority))
+    }
+}

@@ -1,0 +1,89 @@
+//! Keys: the lines of tasks that must not run together.
+//!
+//! Of the tasks with the same key (`one_per`), one runs at a time. Only the first of them stands in the
+//! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
+//!
+//! A task may reserve its key for the tasks of a [`Rank`] and above: a closing task for undo tasks (W11), and the run of
+//! a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that it admits.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+
+use super::limited_task::Place;
+use super::turns::Position;
+use super::{LimitedTask, Permits, Rank, recall};
+use crate::mutants::{Bug, is_on};
+use crate::types::TaskId;
+
+impl Permits {
+    /// Begins or ends the reservation of the key of a closing task, if it has one.
+    pub(in crate::tasks) fn reserve_key(&mut self, id: TaskId, is_reserved: bool) {
+        self.reserve(id, Rank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
+    }
+
+    /// Returns the key of a task of the lowest rank.
+    pub(in crate::tasks) fn plain_key(&self, id: TaskId) -> Option<&str> {
+        self.tasks.get(&id).filter(|task| task.rank == Rank::Plain)?.one_per.as_deref()
+    }
+
+    /// Lets a running task reserve its key until its end. It is in no line, so its place may change.
+    pub(in crate::tasks) fn keep_key(&mut self, id: TaskId) {
+        self.edit(id, |task| task.rank = Rank::Begun);
+        self.reserve(id, Rank::Begun, true);
+    }
+
+    pub(super) fn reserve(&mut self, id: TaskId, rank: Rank, is_reserved: bool) {
+        if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
+            let entry = (key.clone(), Reverse(rank), id);
+            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &entry, is_reserved));
+        }
+    }
+
+    /// Takes the key of a task, or gives it back.
+    pub(super) fn set_busy(&mut self, id: TaskId, task: &LimitedTask, is_busy: bool) {
+        let Some(key) = &task.one_per else { return };
+        self.change_key(key, |permits| {
+            if is_busy {
+                permits.busy.insert(key.clone(), id);
+            } else {
+                permits.busy.remove(key);
+            }
+        });
+    }
+
+    /// Changes the tasks of a key, and lets the right one stand in the lines of its limits.
+    pub(super) fn change_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Self)) {
+        let before = self.candidate(key);
+        change(self);
+        let after = self.candidate(key);
+        if before != after {
+            before.into_iter().for_each(|place| self.set_waiting(place, false));
+            after.into_iter().for_each(|place| self.set_waiting(place, true));
+        }
+        self.compare_key(key);
+    }
+
+    /// Returns the task that may run next for a key, if none runs.
+    fn candidate(&self, key: &Arc<str>) -> Option<Position> {
+        if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
+            return None;
+        }
+        let (_, id) = first_of_key(&self.keyed, key)?;
+        self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
+    }
+
+    /// Returns a task whose reservation keeps this one from its key.
+    pub(super) fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
+        let key = task.one_per.as_ref()?;
+        let (found, Reverse(rank), id) = self.reserved.get_next(&(key.clone(), Reverse(Rank::Undoing), TaskId(0)))?;
+        (found == key && task.rank < *rank).then_some(*id)
+    }
+}
+
+/// Returns the first of the tasks in line with a key.
+pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
+    let begin = (key.clone(), (Reverse((Rank::Undoing, i32::MAX)), TaskId(0)));
+    keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
+}

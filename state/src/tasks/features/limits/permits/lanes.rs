@@ -1,0 +1,129 @@
+//! Lanes: tasks without an attempt that have the same limits and the same choice of workers.
+//!
+//! Only the first task of a lane stands in the lines, and none while a task of the lane is on `standby`. So one step
+//! takes any number of tasks without a worker out of the way, and one brings them back.
+//!
+//! # Invariants
+//!
+//! * Every index follows from the tasks.
+//! * A lane has one priority, and is a part of one group of `gates`. So open lanes change no decision.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdSet;
+
+use super::lines::{first, line};
+use super::recall::set;
+use super::turns::Position;
+use super::{LimitedTask, Permits};
+use crate::types::{JobId, TaskId};
+use crate::{Depth, Requirements};
+
+/// The tasks of all lanes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lanes {
+    /// The tasks that wait for permits, and not for their key.
+    waiting: OrdSet<(Arc<Lane>, Position)>,
+    on_standby: OrdSet<(Arc<Lane>, Position)>,
+    /// The first tasks of the open lanes, and the waiting tasks without a lane, by limit.
+    heads: OrdSet<(Arc<str>, Position)>,
+}
+
+/// The facts that the tasks of a lane share.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    names: Vec<Arc<str>>,
+    job: Option<JobId>,
+    priority: i32,
+    first_try: FirstTry,
+    need: Arc<Requirements>,
+    /// A tenant avoids the workers at which its own tasks fail.
+    tenant: Arc<str>,
+}
+
+/// The further facts by which the master chooses a worker for a first attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct FirstTry {
+    pub(super) depth: Depth,
+    pub(super) is_last_try: bool,
+    pub(super) time_limit: Option<Duration>,
+}
+
+impl LimitedTask {
+    /// Returns its lane. A task has none after an attempt, because it may avoid workers, nor in a foremost seat.
+    pub(super) fn lane(&self, place: Position) -> Option<Arc<Lane>> {
+        let Self { job, priority, .. } = *self;
+        let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
+        let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
+        Some(Arc::new(Lane { names, job, priority, first_try, need, tenant }))
+    }
+}
+
+impl Lanes {
+    pub(super) fn is_closed(&self, lane: &Arc<Lane>) -> bool {
+        first(&self.on_standby, lane).is_some()
+    }
+
+    /// Returns one task of each open lane that waits for a limit.
+    pub(super) fn heads(&self, name: &Arc<str>) -> impl Iterator<Item = Position> {
+        line(&self.heads, name)
+    }
+
+    fn head(&self, lane: &Arc<Lane>) -> Option<Position> {
+        first(&self.waiting, lane).filter(|_| !self.is_closed(lane))
+    }
+
+    /// Returns an equal lane whose memory the waiting tasks share.
+    fn shared(&self, lane: &Arc<Lane>) -> Arc<Lane> {
+        let next = self.waiting.get_next(&(lane.clone(), Position::before(i32::MAX)));
+        next.map(|(known, _)| known).filter(|known| *known == lane).unwrap_or(lane).clone()
+    }
+}
+
+impl Permits {
+    /// Records the new depth of a task that waits for its first attempt.
+    pub(in crate::tasks) fn set_depth(&mut self, id: TaskId, depth: Depth) {
+        let Some(task) = self.tasks.get(&id).cloned() else { return };
+        self.leave(id, &task, task.stage);
+        if let Some(task) = self.edit(id, |task| task.first_try.iter_mut().for_each(|it| it.depth = depth)) {
+            self.enter(id, &task);
+        }
+    }
+
+    /// Records whether a task waits for the permits of its limits.
+    pub(super) fn set_waiting(&mut self, place: Position, is_waiting: bool) {
+        let Some(lane) = self.lane_of(place) else { return self.set_head(place, is_waiting) };
+        let entry = (self.lanes.shared(&lane), place);
+        self.change_lane(&lane, |lanes| set(&mut lanes.waiting, &entry, is_waiting));
+    }
+
+    /// Records whether a task is on standby.
+    pub(super) fn close_lane(&mut self, place: Position, is_on_standby: bool) {
+        let Some(lane) = self.lane_of(place) else { return };
+        self.change_lane(&lane, |lanes| set(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
+    }
+
+    pub(super) fn lane_of(&self, place: Position) -> Option<Arc<Lane>> {
+        self.tasks.get(&place.task)?.lane(place)
+    }
+
+    fn change_lane(&mut self, lane: &Arc<Lane>, change: impl FnOnce(&mut Lanes)) {
+        let before = self.lanes.head(lane);
+        change(&mut self.lanes);
+        let after = self.lanes.head(lane);
+        if before != after {
+            before.into_iter().for_each(|place| self.set_head(place, false));
+            after.into_iter().for_each(|place| self.set_head(place, true));
+        }
+    }
+
+    fn set_head(&mut self, place: Position, is_head: bool) {
+        self.set_at_gate(place, is_head);
+        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
+        for name in &task.names {
+            set(&mut self.lanes.heads, &(name.clone(), place), is_head);
+            self.review_contest(name);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The record of a task that names limits.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::lanes::FirstTry;
+use super::turns::PermitSeat;
+use crate::digest::{Tag, fingerprint};
+use crate::tasks::features::limits::{TaskLimits, weight};
+use crate::types::{ClusterTime, JobId, TaskId};
+use crate::{Requirements, TaskSpec};
+
+/// A task that names limits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct LimitedTask {
+    pub(in crate::tasks) names: Vec<Arc<str>>,
+    pub(in crate::tasks) one_per: Option<Arc<str>>,
+    pub(in crate::tasks) priority: i32,
+    pub(in crate::tasks) stage: Stage,
+    /// Stored beside this record in a snapshot image.
+    #[serde(skip)]
+    pub(in crate::tasks) seat: Option<PermitSeat>,
+    /// The kind, the labels and the resources of the task, from its record.
+    #[serde(skip)]
+    pub(super) need: Arc<Requirements>,
+    /// The tenant of the task, from its record.
+    #[serde(skip)]
+    pub(super) tenant: Arc<str>,
+    /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
+    #[serde(skip)]
+    pub(super) job: Option<JobId>,
+    /// From its record, while the task waits for its first attempt.
+    #[serde(skip)]
+    pub(super) first_try: Option<FirstTry>,
+    /// Its rank, from its record, its steps and its ancestors.
+    #[serde(skip)]
+    pub(in crate::tasks) rank: Rank,
+}
+
+/// The precedence of a task among those with its key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(in crate::tasks) enum Rank {
+    /// Any other task, and each one that is dead or has no key.
+    #[default]
+    Plain,
+    /// The run of a schedule that has reached a step, or a descendant of it. It reserves the key of that schedule.
+    Begun,
+    /// An undo task, or a descendant of one.
+    Undoing,
+}
+
+/// The place of a task among those with its key: by rank, then by priority, then by age.
+pub(super) type Place = (Reverse<(Rank, i32)>, TaskId);
+
+/// The stage of a task that names limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// Its plan or a doubt holds it back, it sleeps, or it is about to line up for the first time.
+    Planned,
+    /// It lines up for its next attempt at this time.
+    Later(ClusterTime),
+    /// It waits for its permits.
+    InLine,
+    /// It has its permits, and waits for a worker.
+    Admitted,
+    /// A worker has it, or its attempt is stopping.
+    Running,
+    /// It is dead, closing, or an ended member of a job. Its limits are kept for a replay, its undo tasks or a retry.
+    Dead,
+    /// It would have its permits, but its need is blocked. It is in no line.
+    Paused,
+    /// It would have its permits, but its job has no room. It is only in the line of its key.
+    Parked,
+    /// It has had its turn, and waits for a worker without its permits. It has its key.
+    Standby,
+    /// It waits for its permits, but only in the line of its limit with this number.
+    Behind(u8),
+    /// It is back in all its lines.
+    Collecting,
+}
+
+impl LimitedTask {
+    pub(in crate::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
+        let names = limits.names.iter().map(|name| name.as_str().into()).collect();
+        let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
+        Self {
+            names,
+            one_per,
+            priority,
+            stage,
+            seat: None,
+            need: Arc::default(),
+            tenant: Arc::default(),
+            job: None,
+            first_try: None,
+            rank: Rank::Plain,
+        }
+    }
+
+    /// Takes the facts that the record of the task has.
+    pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
+        let time_limit = need.time_limit(spec);
+        let Requirements { kind, labels, resources, tenant, job, depth, is_last_try, .. } = need;
+        self.first_try = is_fresh.then_some(FirstTry { depth, is_last_try, time_limit });
+        self.job = job.filter(|_| !self.names.is_empty());
+        self.need = Arc::new(Requirements { kind, labels, resources, ..Requirements::default() });
+        if !tenant.is_empty() {
+            self.tenant = tenant.into();
+        }
+    }
+
+    pub(super) fn digest(&self, id: TaskId) -> u64 {
+        let seat = self.seat.map_or(0, |seat| fingerprint(Tag::Seat, &(id, seat)));
+        fingerprint(Tag::LimitedTask, &(id, self)).wrapping_add(seat)
+    }
+
+    /// Returns its place among the tasks with its key.
+    pub(super) fn place(&self, id: TaskId) -> Place {
+        (Reverse((self.rank, self.priority)), id)
+    }
+
+    /// Returns the limits in whose lines it stands. There are none if its stage is invalid.
+    pub(in crate::tasks) fn lines(&self) -> &[Arc<str>] {
+        match self.stage {
+            Stage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
+            _ => &self.names,
+        }
+    }
+
+    pub(super) fn weight(&self) -> u64 {
+        weight(self.names.iter().map(|name| name.len()), self.one_per.as_deref())
+    }
+}
+
+impl Stage {
+    /// Returns true if the task has a seat, and waits for its permits.
+    pub(super) fn is_waiting(self) -> bool {
+        matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
+    }
+
+    pub(super) fn may_have_claim(self) -> bool {
+        matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
+    }
+}

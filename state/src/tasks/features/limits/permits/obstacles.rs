@@ -1,0 +1,44 @@
+//! The rule of the lines as edges of a wait-for graph, for `deadlocks`.
+
+use super::keys::first_of_key;
+use super::lines::first;
+use super::{Permits, Rank};
+use crate::tasks::views::survey::deadlocks::Vertex;
+use crate::types::TaskId;
+use crate::version::Version;
+
+impl Permits {
+    /// Returns the things that may keep a task in line: its key, its limits, and the first tasks of their lines.
+    pub(in crate::tasks) fn obstacles(&self, id: TaskId) -> Vec<Vertex<'_>> {
+        let Some(task) = self.tasks.get(&id).filter(|task| task.stage.is_waiting()) else { return Vec::new() };
+        let key = task.one_per.as_deref().filter(|key| self.turn_of_key(key) != Some(id));
+        let ahead = task.names.iter().filter_map(|name| {
+            let head = first(&self.lines, name).filter(|head| *head < task.position(id))?;
+            if self.version < Version::V9 {
+                return Some(Vertex::Task(head.task));
+            }
+            let stays = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
+            stays.then_some(Vertex::Claimed(name, head.task))
+        });
+        key.map(Vertex::Key).into_iter().chain(self.names_of(id).map(Vertex::Limit)).chain(ahead).collect()
+    }
+
+    /// Returns the tasks that have a limit or a key.
+    pub(in crate::tasks) fn limited_tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.tasks.keys().copied()
+    }
+
+    /// Returns the task that has a key, or else the one that gets it next.
+    pub(in crate::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
+        self.busy.get(key).copied().or_else(|| {
+            let (_, next) = first_of_key(&self.keyed, &key.into())?;
+            let run = self.reserver(&self.tasks[&next]).filter(|id| self.tasks[id].rank == Rank::Begun);
+            Some(run.unwrap_or(next))
+        })
+    }
+
+    /// Returns the names of the limits of a task.
+    pub(in crate::tasks) fn names_of(&self, id: TaskId) -> impl Iterator<Item = &str> {
+        self.tasks.get(&id).into_iter().flat_map(|task| &task.names).map(|name| &**name)
+    }
+}

@@ -1,0 +1,206 @@
+//! Permits that are taken back from tasks that still wait for a worker.
+//!
+//! There are three reasons:
+//!
+//! * The task cannot start, because its need is **blocked** (`needs`). With its permits, it would hold up other tasks
+//!   for as long. A task that is ready in line leaves it, too. Both line up again when the need is no longer blocked.
+//! * A task with a higher **priority** is first in line for one of the permits. It would wait until a worker has room
+//!   for the other task, which can take long, because that one has a low priority. The other task lines up again.
+//! * The task's **job** has no room for it any more (`gates`). It lines up again.
+//!
+//! # Invariants
+//!
+//! * Every index follows from the tasks, the limits and the blocked needs.
+//! * Each call handles one task. So one log entry handles a limited number, however many tasks a paused kind has.
+//! * A task that has lost a permit stands behind the one that needs it. So no two tasks take it from each other.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+
+use super::keys::first_of_key;
+use super::lines::first;
+use super::needs::Needs;
+use super::turns::Position;
+use super::{Account, LimitedTask, Permits, Stage};
+use crate::types::{NodeId, TaskId};
+use crate::{Requirements, WorkerOffer};
+
+/// The tasks that blocked needs and priorities concern.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Recalls {
+    /// The tasks that are admitted or on standby, by need.
+    pub(super) by_need: OrdSet<(Arc<Requirements>, TaskId)>,
+    /// The admitted tasks, by limit, in the order of the lines.
+    pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
+    /// The tasks that are in no line because their need was blocked, by need.
+    paused: OrdSet<(Arc<Requirements>, TaskId)>,
+    /// The blocked needs with admitted tasks, and the other needs with tasks in `paused`.
+    unsettled: OrdSet<Arc<Requirements>>,
+    /// The limits without room of which an admitted task has a permit, and the first one in line a higher priority.
+    overtaken: OrdSet<Arc<str>>,
+    /// The keys of which an admitted task is the present one, and the first one in line has a higher priority.
+    overtaken_keys: OrdSet<Arc<str>>,
+}
+
+impl Recalls {
+    /// Returns true if a task must lose its permits or may line up again.
+    pub(super) fn has_work(&self) -> bool {
+        !self.unsettled.is_empty() || !self.overtaken.is_empty() || !self.overtaken_keys.is_empty()
+    }
+
+    /// Returns a task with a blocked need that has its permits, or a task with another need that is in no line.
+    fn unsettled(&self, needs: &Needs, is_blocked: bool) -> Option<TaskId> {
+        let need = self.unsettled.get_min().filter(|need| needs.is_blocked(need) == is_blocked)?;
+        first_of(if is_blocked { &self.by_need } else { &self.paused }, need)
+    }
+
+    fn review(&mut self, needs: &Needs, need: &Arc<Requirements>) {
+        let wrong = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
+        if first_of(wrong, need).is_some() {
+            self.unsettled.insert(need.clone());
+        } else {
+            self.unsettled.remove(need);
+        }
+    }
+}
+
+impl Permits {
+    /// Returns the tasks that are in no line because their need is blocked, of the kinds that begin with the prefix.
+    pub(in crate::tasks) fn blocked<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Requirements, TaskId)> {
+        let later = self.recalls.paused.range((Arc::new(Requirements::first_with((prefix, None))), TaskId(0))..);
+        later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
+    }
+
+    /// Returns a cheap copy of all these tasks.
+    pub(in crate::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Requirements>, TaskId)> {
+        self.recalls.paused.clone()
+    }
+
+    /// Returns the last task that has a permit of this limit and waits for a worker.
+    pub(in crate::tasks) fn last_admitted(&self, name: &str) -> Option<TaskId> {
+        last(&self.recalls.by_limit, &name.into()).map(|position| position.task)
+    }
+
+    /// Records whether this kind of task is paused.
+    pub(in crate::tasks) fn pause(&mut self, kind: &str, is_paused: bool) {
+        self.change_needs(|needs| needs.pause(kind, is_paused));
+    }
+
+    /// Records the offer of a worker, or that it gets no tasks.
+    pub(in crate::tasks) fn offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) {
+        self.change_needs(|needs| needs.offer(node, offer));
+    }
+
+    /// Gives no permits to tasks that no worker can run, from here on.
+    pub(super) fn follow_offers(&mut self) {
+        self.change_needs(Needs::follow_offers);
+    }
+
+    fn change_needs(&mut self, change: impl FnOnce(&mut Needs) -> Vec<Arc<Requirements>>) {
+        for need in change(&mut self.needs) {
+            self.recalls.review(&self.needs, &need);
+        }
+    }
+
+    /// Takes the permits back from one task that must not keep them, and returns it.
+    pub(in crate::tasks) fn recall_next(&mut self) -> Option<TaskId> {
+        if let Some(id) = self.recalls.unsettled(&self.needs, true) {
+            self.move_to(id, Stage::Paused);
+            return Some(id);
+        }
+        let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
+        let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
+        let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus())?;
+        self.line_up(id);
+        Some(id)
+    }
+
+    /// Lets one task line up whose need is no longer blocked, or takes a ready one with a blocked need out of its lines.
+    /// Returns false if there is none.
+    pub(super) fn follow_pauses(&mut self) -> bool {
+        if let Some(id) = self.recalls.unsettled(&self.needs, false) {
+            return self.line_up(id);
+        }
+        let Some(&Position { task: id, .. }) = self.ready.get_min() else { return false };
+        let is_paused = self.tasks.get(&id).is_some_and(|task| self.needs.is_blocked(&task.need));
+        if is_paused {
+            self.move_to(id, Stage::Paused);
+        }
+        is_paused
+    }
+
+    /// Adds a task to the indexes of its stage, or removes it.
+    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: Stage, is_new: bool) {
+        self.gates.index(id, task, stage, is_new);
+        let entry = (task.need.clone(), id);
+        match (stage, is_new) {
+            (Stage::Admitted, true) => {
+                self.recalls.by_need.insert(entry);
+                for name in &task.names {
+                    self.recalls.by_limit.insert((name.clone(), task.position(id)));
+                }
+            }
+            (Stage::Admitted, false) => {
+                self.recalls.by_need.remove(&entry);
+                for name in &task.names {
+                    self.recalls.by_limit.remove(&(name.clone(), task.position(id)));
+                }
+            }
+            (Stage::Standby, _) => set(&mut self.recalls.by_need, &entry, is_new),
+            (Stage::Paused, true) => drop(self.recalls.paused.insert(entry)),
+            (Stage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
+            _ => return,
+        }
+        self.recalls.review(&self.needs, &task.need);
+    }
+
+    /// Finds out if the first task in line has a higher priority than an admitted task whose permit it needs.
+    pub(super) fn compare_line(&mut self, name: &Arc<str>) {
+        let has_room = self.accounts.get(name).is_none_or(Account::has_room);
+        let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
+        let is_overtaken =
+            last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
+        set(&mut self.recalls.overtaken, name, is_overtaken);
+        self.review_contest(name);
+    }
+
+    /// Does the same for the tasks with this key.
+    pub(super) fn compare_key(&mut self, key: &Arc<str>) {
+        let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
+        let holder = holder.filter(|task| matches!(task.stage, Stage::Admitted | Stage::Standby));
+        let is_overtaken = holder.is_some_and(|holder| {
+            first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
+        });
+        set(&mut self.recalls.overtaken_keys, key, is_overtaken);
+    }
+}
+
+/// Adds an entry to an index, or removes it.
+pub(super) fn set<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, is_member: bool) {
+    if is_member {
+        index.insert(entry.clone());
+    } else {
+        index.remove(entry);
+    }
+}
+
+/// Returns the first of the tasks with this need.
+fn first_of(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requirements>) -> Option<TaskId> {
+    tasks.get_next(&(need.clone(), TaskId(0))).filter(|(found, _)| found == need).map(|(_, id)| *id)
+}
+
+/// Returns the last of the tasks with this limit.
+fn last(tasks: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> Option<Position> {
+    let end = (name.clone(), Position::after(i32::MIN));
+    tasks.get_prev(&end).filter(|(found, _)| found == name).map(|(_, position)| *position)
+}
+
+impl Permits {
+    /// Returns the same pauses and offers without any limit or task.
+    #[inline]
+    pub(in crate::tasks) fn without_tasks(&self) -> Self {
+        Self { needs: self.needs.without_tasks(), version: self.version, ..Self::default() }
+    }
+}

@@ -1,0 +1,166 @@
+//! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15).
+//!
+//! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks are not all of one lane.
+//! 2. The master passes over the admitted tasks of such a limit for which it has no worker. They are then on **standby**:
+//!    they keep their key, their place in the master's queue and their earmarks, but no permit.
+//! 3. The grant of such a task takes free permits, or those of admitted tasks, whose turn came later.
+//! 4. If there are none, the log refuses the grant. The task goes to the front of its lines. If it gets their `claims`,
+//!    it is not passed over again. The master keeps the resources for it, so that it can use its next permits at once.
+//!
+//! # Invariants
+//!
+//! * Every index follows from the tasks, the limits and the claims.
+
+use std::sync::Arc;
+
+use imbl::OrdSet;
+
+use super::claims::Claims;
+use super::lines::{first, line};
+use super::recall::set;
+use super::turns::Position;
+use super::{Account, LimitedTask, Permits, Stage};
+use crate::mutants::{Bug, is_on};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+
+/// The tasks on standby, and the facts that decide about further ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Standby {
+    pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
+    contested: OrdSet<Arc<str>>,
+}
+
+/// The master's view of the contested and the claimed limits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::tasks) struct Contests {
+    limits: OrdSet<Arc<str>>,
+    admitted: OrdSet<(Arc<str>, Position)>,
+    claims: Claims,
+    lines: OrdSet<(Arc<str>, Position)>,
+    used_up: OrdSet<(ClusterTime, Arc<str>)>,
+}
+
+impl Contests {
+    /// Returns the tasks that the master passes over if it has no worker for them. A task may occur several times.
+    pub(in crate::tasks) fn tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.limits.iter().flat_map(|name| without_claim(&self.admitted, &self.claims, name)).map(|place| place.task)
+    }
+
+    /// Returns true if a task has a claim, is first in a line, and waits for no rate. A window can last a day.
+    pub(in crate::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
+        let leads = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
+        names.iter().any(|name| self.claims.get(name) == Some(&id) && leads(name))
+            && !self.used_up.iter().any(|(_, name)| names.contains(name))
+    }
+}
+
+impl Permits {
+    /// Returns a cheap copy of the contested and the claimed limits, if there are any.
+    pub(in crate::tasks) fn contests(&self) -> Option<Arc<Contests>> {
+        let (contested, claims) = (&self.standby.contested, &self.claims);
+        (!(contested.is_empty() && claims.is_empty()) && self.version >= Version::V9).then(|| {
+            let (admitted, lines, used_up) = (self.recalls.by_limit.clone(), self.lines.clone(), self.used_up.clone());
+            Arc::new(Contests { limits: contested.clone(), admitted, claims: claims.clone(), lines, used_up })
+        })
+    }
+
+    pub(in crate::tasks) fn is_on_standby(&self, id: TaskId) -> bool {
+        self.tasks.get(&id).is_some_and(|task| task.stage == Stage::Standby)
+    }
+
+    /// Puts a task on standby, if it is admitted and has no claim.
+    pub(in crate::tasks) fn put_on_standby(&mut self, id: TaskId) {
+        if self.tasks.get(&id).is_some_and(|task| task.stage == Stage::Admitted && !self.has_claim(id, task)) {
+            self.move_to(id, Stage::Standby);
+        }
+    }
+
+    /// Admits a task on standby that has found a worker. Returns the tasks that line up again: those that lose their
+    /// permits to it, or else the task itself and some like it.
+    pub(in crate::tasks) fn end_standby(&mut self, id: TaskId) -> Vec<TaskId> {
+        let task = self.tasks[&id].clone();
+        let place = task.position(id);
+        let may_start = task.names.iter().all(|name| self.is_available(name, place));
+        if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
+            let refused = if self.claim(id) { vec![id] } else { self.with_successors(id, &task) };
+            for &id in &refused {
+                self.line_up(id);
+            }
+            return refused;
+        }
+        let mut recalled = Vec::new();
+        for name in &task.names {
+            if let Some(other) = self.yielder(name, place) {
+                self.line_up(other);
+                recalled.push(other);
+            }
+        }
+        self.move_to(id, Stage::Admitted);
+        recalled
+    }
+
+    /// Returns a task on standby, and younger ones that would get the same worker next. Each would cost a refused grant.
+    fn with_successors(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
+        let is_alike =
+            |it: &LimitedTask| it.stage == Stage::Standby && (&it.names, it.priority) == (&task.names, task.priority);
+        let same_need = self.recalls.by_need.range((task.need.clone(), id)..=(task.need.clone(), TaskId(u64::MAX)));
+        same_need.take(REFUSED_MAX).map(|(_, id)| *id).filter(|id| is_alike(&self.tasks[id])).collect()
+    }
+
+    /// Adds a task to the indexes of the tasks on standby, or removes it.
+    pub(super) fn set_standby(&mut self, id: TaskId, task: &LimitedTask, is_on_standby: bool) {
+        let place = task.position(id);
+        self.set_busy(id, task, is_on_standby);
+        self.close_lane(place, is_on_standby);
+        for name in &task.names {
+            set(&mut self.standby.by_limit, &(name.clone(), place), is_on_standby);
+        }
+    }
+
+    /// Finds out if a limit is contested.
+    pub(super) fn review_contest(&mut self, name: &Arc<str>) {
+        let has_admitted = self.accounts.get(name).is_some_and(|account| account.queued > 0);
+        let is_contested = has_admitted && !self.has_spare(name) && self.has_rivals(name);
+        set(&mut self.standby.contested, name, is_contested);
+    }
+
+    /// Returns true if a task in line may find a worker although an admitted one finds none. Admitted tasks that start
+    /// uncover the others, so a look at the first and the last one is enough.
+    fn has_rivals(&self, name: &Arc<str>) -> bool {
+        let Some((admitted, _)) = self.unclaimed(name).next().zip(first(&self.lines, name)) else { return false };
+        let lane = self.lane_of(admitted);
+        let mut others = self.lanes.heads(name).take(2).chain(self.unclaimed(name).next_back());
+        lane.is_none() || others.any(|other| self.lane_of(other) != lane)
+    }
+
+    /// Returns true if a limit has a permit for a task on standby, at least after a recall.
+    fn is_available(&self, name: &Arc<str>, standby: Position) -> bool {
+        let (account, freed) = (self.accounts[name], u64::from(self.yielder(name, standby).is_some()));
+        let rest = Account { taken: account.taken - freed, queued: account.queued - freed, ..account };
+        rest.has_room_for(self.kept(name) + 1)
+    }
+
+    /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one.
+    fn yielder(&self, name: &Arc<str>, standby: Position) -> Option<TaskId> {
+        let last = self.unclaimed(name).next_back()?;
+        (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
+    }
+
+    fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
+        without_claim(&self.recalls.by_limit, &self.claims, name)
+    }
+}
+
+/// Returns the admitted tasks of a limit that have no claim, in the order of its line.
+fn without_claim(
+    admitted: &OrdSet<(Arc<str>, Position)>,
+    claims: &Claims,
+    name: &Arc<str>,
+) -> impl DoubleEndedIterator<Item = Position> {
+    let claimant = claims.get(name).copied();
+    line(admitted, name).filter(move |place| Some(place.task) != claimant)
+}
+
+/// The number of tasks that one refused grant sends back to the lines, at most.
+const REFUSED_MAX: usize = 64;

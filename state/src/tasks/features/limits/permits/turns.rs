@@ -1,0 +1,161 @@
+//! The order of the lines: tenants take turns, and old tasks move up.
+//!
+//! All lines must have one order, or two tasks could wait for each other. So a task gets its **seat** when it lines up:
+//! a priority and a turn. The turn is one after that of the tenant's last task in line, and after that of the first
+//! task in line. A tenant with one task therefore waits for about one task of each other tenant.
+//!
+//! One of [`AGED_EVERY`] admissions, on average, gives its priority to the oldest task that it has passed.
+//!
+//! # Invariants
+//!
+//! * The seat of a task does not change while the task is in a line.
+//! * A task that was submitted in version 3 has no seat. It stands before the others of its priority, oldest first.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::{LimitedTask, Permits, Stage};
+use crate::bounds::{AGED_EVERY, PRIORITIES_MAX};
+use crate::digest::{Tag, fingerprint};
+use crate::types::TaskId;
+use crate::version::Version;
+
+/// The priority and the turn of a task in line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename = "Seat")]
+pub(crate) struct PermitSeat {
+    /// The priority of the task, or a higher one if the task is old.
+    priority: i32,
+    turn: u64,
+}
+
+/// The place of a task in all lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Position {
+    pub(super) priority: Reverse<i32>,
+    turn: u64,
+    pub(super) task: TaskId,
+}
+
+/// The tasks in line, also those behind a key, by limit and tenant.
+pub(super) type Turns = OrdSet<(Arc<str>, Arc<str>, Position)>;
+
+impl PermitSeat {
+    /// Returns the seat before all others with this priority.
+    pub(in crate::tasks) fn first(priority: i32) -> Self {
+        Self { priority, turn: 0 }
+    }
+}
+
+impl Position {
+    /// Returns the position before all tasks with this priority.
+    pub(super) fn before(priority: i32) -> Self {
+        Self { priority: Reverse(priority), turn: 0, task: TaskId(0) }
+    }
+
+    /// Returns the position after all tasks with this priority.
+    pub(super) fn after(priority: i32) -> Self {
+        Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
+    }
+
+    /// Returns true if it comes before all turns, like that of a task that has moved up or missed a worker.
+    pub(super) fn is_foremost(self) -> bool {
+        self.turn == 0
+    }
+}
+
+impl LimitedTask {
+    pub(super) fn position(&self, task: TaskId) -> Position {
+        let PermitSeat { priority, turn } = self.seat.unwrap_or(PermitSeat::first(self.priority));
+        Position { priority: Reverse(priority), turn, task }
+    }
+}
+
+impl Permits {
+    /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
+    /// goes to the front.
+    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
+        task.seat?;
+        let priority = task.priority;
+        if self.has_claim(id, task) {
+            return Some(PermitSeat::first(priority));
+        }
+        // From version 9 on, no task gets a foremost seat or its turn from one.
+        let begin = Position { turn: u64::from(self.version >= Version::V9), ..Position::before(priority) };
+        // The tasks on standby stand for their lanes, which are in no line.
+        let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
+        let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
+        let lasts = task.names.iter().filter_map(|name| {
+            let end = (name.clone(), task.tenant.clone(), Position::after(priority));
+            let (limit, tenant, last) = self.turns.get_prev(&end)?;
+            Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
+        });
+        let turn = match before {
+            Stage::Later(_) | Stage::Admitted | Stage::Standby => {
+                fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
+            }
+            _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
+        };
+        Some(PermitSeat { priority, turn })
+    }
+
+    /// Gives a task another priority, and a seat among the tasks with that one. It keeps its stage and its permits.
+    pub(in crate::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
+        let Some(old) = self.tasks.get(&id).cloned() else { return };
+        self.index(id, &old, old.stage, false);
+        self.leave(id, &old, old.stage);
+        let seat = self.next_seat(id, &LimitedTask { priority, ..LimitedTask::clone(&old) }, old.stage);
+        if let Some(task) = self.edit(id, |task| (task.priority, task.seat) = (priority, seat)) {
+            self.index(id, &task, task.stage, true);
+            self.enter(id, &task);
+        }
+    }
+
+    /// Adds a task that stands in line to the turns of its tenant, or removes it.
+    pub(super) fn note_turn(&mut self, id: TaskId, task: &LimitedTask, is_in_line: bool) {
+        for name in task.names.iter().filter(|_| task.seat.is_some()) {
+            let entry = (name.clone(), task.tenant.clone(), task.position(id));
+            if is_in_line {
+                self.turns.insert(entry);
+            } else {
+                self.turns.remove(&entry);
+            }
+        }
+    }
+
+    /// Sometimes lets the oldest task move up that an admitted one has passed because of its priority.
+    pub(super) fn age(&mut self, id: TaskId, admitted: &LimitedTask) {
+        // A hash needs no counter in the state, and no pattern of ids can avoid it.
+        if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {
+            return;
+        }
+        let priority = admitted.priority;
+        let fronts = admitted.names.iter().flat_map(|name| self.fronts_below(name, priority));
+        let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
+        let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
+        self.step_out(oldest, &task);
+        if let Some(task) = self.edit(oldest, |task| task.seat = Some(PermitSeat::first(priority))) {
+            self.stand(oldest, &task);
+        }
+    }
+
+    /// Returns the first tasks of the lowest priorities in a line, as far as they are below this one.
+    fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = Position> + 'a {
+        let before = move |end: Position| {
+            let (line, last) = self.lines.get_prev(&(name.clone(), end))?;
+            Some(last.priority.0).filter(|found| line == name && *found < priority)
+        };
+        let priorities =
+            std::iter::successors(before(Position::after(i32::MIN)), move |&lower| before(Position::before(lower)));
+        priorities.take(PRIORITIES_MAX).filter_map(move |lower| first_from(&self.lines, name, Position::before(lower)))
+    }
+}
+
+/// Returns the first task of a line from this position on, if it has the same priority.
+fn first_from(lines: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>, begin: Position) -> Option<Position> {
+    let (line, first) = lines.get_next(&(name.clone(), begin))?;
+    Some(*first).filter(|first| line == name && first.priority == begin.priority)
+}

@@ -1,0 +1,42 @@
+//! The limits and the waits of tasks, as users see them.
+
+use std::ops::Bound;
+
+use super::Permits;
+use crate::bounds::page_len;
+use crate::tasks::features::limits::{LimitView, LimitWait, TaskLimits};
+use crate::types::{ClusterTime, TaskId};
+
+impl Permits {
+    /// Returns the limit with this name, if it is set or tasks name it.
+    pub(in crate::tasks) fn view(&self, name: &str, now: ClusterTime) -> Option<LimitView> {
+        self.accounts.get(name).map(|account| account.view(name, now, self.version))
+    }
+
+    /// Returns a page of limits after this name, in the order of their names.
+    pub(in crate::tasks) fn page(&self, after: Option<&str>, limit: u32, now: ClusterTime) -> Vec<LimitView> {
+        let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let accounts = self.accounts.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
+        accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now, self.version)).collect()
+    }
+
+    /// Returns the limits of a task that has ended or not.
+    pub(in crate::tasks) fn named_by(&self, id: TaskId) -> TaskLimits {
+        self.tasks.get(&id).map_or_else(TaskLimits::default, |task| TaskLimits {
+            names: task.names.iter().map(|name| String::from(&**name)).collect(),
+            one_per: task.one_per.as_deref().map(str::to_owned),
+        })
+    }
+
+    /// Returns the limits for which a task waits in line. One in a closed lane waits for a worker instead.
+    pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
+        let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
+        let running = task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task)));
+        let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
+        (running.is_some() || !is_closed).then(|| LimitWait {
+            limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
+            one_per: task.one_per.as_deref().map(str::to_owned),
+            running,
+        })
+    }
+}

@@ -1,0 +1,560 @@
+//! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
+//!
+//! The dates of a schedule are its **ticks**. Each tick submits one task. The state holds the next tick of each schedule.
+//! `ticks` decides about those that are due. Each proposal names the tick that the state expects.
+//!
+//! # Invariants
+//!
+//! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
+//!   the expected one changes nothing.
+//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`]. A run may begin
+//!   between two attempts of another one, unless that one has reserved the key of the schedule with a step (W13).
+//! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
+
+mod details;
+mod inherited;
+mod last_skip;
+mod returns;
+mod runs;
+mod ticks;
+mod unserved;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+pub use self::details::{ScheduleDetails, ScheduleRange};
+pub(crate) use self::last_skip::LastSkip;
+pub use self::last_skip::{SkipReason, SkippingSchedule};
+pub(crate) use self::returns::LeaderClock;
+pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
+use self::ticks::Hold;
+pub(crate) use self::ticks::Tally;
+pub use self::ticks::{DueDates, NextDate, Skips};
+use super::plans::When;
+use crate::Step;
+use crate::answer::require;
+use crate::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::image::Item;
+use crate::mutants::{Bug, is_on};
+use crate::numbered::{Numbered as _, numbered};
+use crate::prefix_quotas::Ceilings;
+use crate::tasks::Tasks;
+use crate::tasks::definition::check_survival;
+use crate::tasks::definition::once_keys::{overlap_key, schedule_key};
+use crate::types::{ClusterTime, TaskId, UnixTime};
+use crate::version::Version;
+use crate::{
+    Answer, Hook, Pauses, Refusal, RefusalCode, Refused, Submitted, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+};
+
+/// A task and the dates on which it is submitted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Schedule {
+    /// The dates.
+    pub timing: Timing,
+    /// The task. Each tick submits it with a once key of its own.
+    pub task: TaskSpec,
+    /// The effect of a tick while the task of an earlier one has not ended.
+    pub overlap: Overlap,
+    /// The effect of ticks that come late, because the cluster had no master or no quorum.
+    pub missed: Missed,
+    /// The limits under which the task runs.
+    pub limits: TaskLimits,
+}
+
+numbered! {
+    /// A schedule as the cluster stores it. The public [`Schedule`] converts into it.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct ScheduleDefinition {
+        /// The dates.
+        pub timing: Timing,
+        /// The task. Its plan has only limits, and times that count from the submission of each run.
+        pub task: TaskDefinition,
+    } and {
+        /// The effect of a tick while the task of an earlier one has not ended.
+        1, V3 => pub overlap: Overlap,
+        /// The effect of ticks that come late.
+        2, V3 => pub missed: Missed,
+        /// The task that each failed or lost run submits.
+        3, V8 => pub on_failure: Option<Box<Hook>>,
+    }
+}
+
+/// The dates of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Timing {
+    /// The dates that match a cron expression.
+    Cron {
+        /// Minute, hour, day of the month, month and day of the week.
+        expression: String,
+        /// The name of the time zone.
+        zone: String,
+    },
+    /// One date after the other, with this time between them.
+    Every(Duration),
+}
+
+/// The effect of a tick while the task of an earlier one has not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Overlap {
+    /// The tick submits no task, unless it was missed and the schedule has [`Missed::All`].
+    #[default]
+    Skip,
+    /// The task starts when the earlier one has ended.
+    Queue,
+    /// The task runs beside the earlier one.
+    Parallel,
+}
+
+/// The effect of ticks that come late.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Missed {
+    /// The last one of them submits a task.
+    #[default]
+    Once,
+    /// None of them submits a task if the last one is more than a minute late.
+    Skip,
+    /// Each of them submits a task. Unless the tasks may overlap, each waits until the one before it has ended.
+    All,
+}
+
+/// An operation on a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum ScheduleOperation {
+    /// The form of [`ScheduleOperation::Define`] from version 3 to 7.
+    Set {
+        /// The name.
+        name: String,
+        /// The schedule.
+        schedule: Box<Schedule>,
+        /// Its first tick.
+        next: UnixTime,
+    },
+    /// Removes a schedule. Its tasks continue. Answered with [`Answer::Ok`].
+    Remove(String),
+    /// Lets a schedule submit no tasks. Answered with [`Answer::Ok`].
+    Pause(String),
+    /// Lets a paused schedule continue. Answered with [`Answer::Ok`].
+    Resume {
+        /// The name.
+        name: String,
+        /// Its next tick.
+        next: UnixTime,
+    },
+    /// Submits the task of a schedule at once. It runs beside no other one, unless the schedule allows that. Answered
+    /// with [`Answer::Submitted`].
+    Run(String),
+    /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if the
+    /// schedule expects another tick. Only in version 3 of the cluster.
+    Tick {
+        /// The name.
+        name: String,
+        /// The tick that the schedule expects.
+        expected: UnixTime,
+        /// The ticks that submit a task, oldest first.
+        ticks: Vec<UnixTime>,
+        /// The first tick in the future.
+        next: UnixTime,
+    },
+    /// Adds a schedule, or replaces the one with this name. Answered with [`Answer::Ok`]. Since [`Version::V8`].
+    Define {
+        /// The name.
+        name: String,
+        /// The schedule.
+        schedule: Box<ScheduleDefinition>,
+        /// Its first tick.
+        next: UnixTime,
+    },
+    /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused with
+    /// [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50). Since [`Version::V9`].
+    Replace {
+        /// The name.
+        name: String,
+        /// The [`ScheduleDetails::edition`] that the caller has read.
+        edition: u64,
+        /// The schedule.
+        schedule: Box<ScheduleDefinition>,
+        /// Its first tick.
+        next: UnixTime,
+    },
+}
+
+/// A schedule, as users see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ScheduleView {
+    /// The name.
+    pub name: String,
+    /// The schedule.
+    pub schedule: Schedule,
+    /// True if it submits no tasks until it is resumed.
+    pub is_paused: bool,
+    /// Its next tick.
+    pub next: UnixTime,
+    /// The last tick that was due.
+    pub last_tick: Option<UnixTime>,
+    /// The last task that it submitted. Its record may have expired.
+    pub last_task: Option<TaskId>,
+    /// Number of ticks that submitted no task: they were missed, the task of an earlier one had not ended, or its kind
+    /// accepted no new tasks.
+    pub skipped: u64,
+}
+
+/// All schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Schedules {
+    pub(crate) records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
+    /// The next ticks of the schedules that neither are paused nor wait.
+    pub(crate) ticks: OrdSet<(UnixTime, Arc<str>)>,
+    /// The schedules that wait.
+    holds: OrdSet<(Hold, Arc<str>)>,
+    bytes: u64,
+    digest: Sum,
+}
+
+numbered! {
+    /// The record of a schedule.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct ScheduleRecord {
+        pub(crate) schedule: ScheduleDefinition,
+        pub(crate) next: UnixTime,
+    } and {
+        1, V3 => pub(crate) is_paused: bool,
+        2, V3 => pub(crate) last_tick: Option<UnixTime>,
+        3, V3 => pub(crate) last_task: Option<TaskId>,
+        4, V3 => pub(crate) skipped: u64,
+        5, V4 => pub(crate) tally: Tally,
+        6, V7 => pub(crate) last_skip: Option<LastSkip>,
+        /// The time at which it was taken over from a lost cluster, while its dates are in doubt.
+        7, V8 => pub(crate) inherited: Option<ClusterTime>,
+        8, V8 => pub(crate) runs: RunSummary,
+    }
+}
+
+/// The tasks, and the room for more of them.
+pub(crate) struct Submitter<'a, 'b> {
+    pub(crate) tasks: &'a mut Tasks,
+    pub(crate) pauses: &'a Pauses,
+    /// The number of bytes that may be added.
+    pub(crate) room: u64,
+    /// The share of all tasks.
+    pub(crate) share: Share,
+    pub(crate) ceilings: Ceilings<'a>,
+    pub(crate) step: &'a mut Step<'b>,
+}
+
+impl Timing {
+    /// Returns the first tick after a date, or `None` if there is none. `cron` does this for an expression and the name of
+    /// a time zone.
+    #[must_use]
+    pub fn after(&self, date: UnixTime, cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>) -> Option<UnixTime> {
+        match self {
+            Self::Cron { expression, zone } => cron(expression, zone, date).filter(|next| *next > date),
+            Self::Every(span) => date.0.checked_add(u64::try_from(span.as_millis()).ok()?.max(1)).map(UnixTime),
+        }
+    }
+
+    /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a known
+    /// tick. An interval keeps its rhythm.
+    pub(crate) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
+        match self {
+            Self::Every(span) if tick < begin => {
+                let span_ms = u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
+                UnixTime(begin.0 - (begin.0 - tick.0) % span_ms)
+            }
+            _ => begin.max(tick),
+        }
+    }
+
+    fn check(&self) -> Result<(), Refused> {
+        match self {
+            Self::Cron { expression, zone } => check_size(expression.len().max(zone.len()), MAX_KIND),
+            Self::Every(span) if (EVERY_MIN..=EVERY_MAX).contains(span) => Ok(()),
+            Self::Every(span) => {
+                Err(Refused::Invalid(format!("a schedule has an interval between 1 s and 366 days, not {span:?}")))
+            }
+        }
+    }
+}
+
+impl ScheduleOperation {
+    /// Returns the name of the schedule.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Set { name, .. }
+            | Self::Define { name, .. }
+            | Self::Replace { name, .. }
+            | Self::Remove(name)
+            | Self::Pause(name)
+            | Self::Resume { name, .. }
+            | Self::Run(name)
+            | Self::Tick { name, .. } => name,
+        }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let more = match self {
+            Self::Set { schedule, .. } => ScheduleDefinition::verbatim(schedule).size(),
+            Self::Define { schedule, .. } | Self::Replace { schedule, .. } => {
+                schedule.size() + schedule.fields_size() + schedule.task.plan.size()
+            }
+            Self::Tick { ticks, .. } => 10 * ticks.len(),
+            Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
+        };
+        60 + self.name().len() + more
+    }
+}
+
+impl ScheduleDefinition {
+    /// Returns the next task of the schedule `name`, which starts when the task `after` has ended.
+    fn task(&self, name: &str, once_key: Option<String>, after: Option<TaskId>) -> TaskDefinition {
+        let mut task = self.task.clone();
+        (task.spec.once_key, task.plan.after, task.plan.any_end) = (once_key, after.into_iter().collect(), true);
+        // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
+        if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
+            task.plan.limits.one_per.get_or_insert_with(|| overlap_key(name));
+        }
+        task
+    }
+
+    fn edition(&self) -> u64 {
+        fingerprint(Tag::Schedule, self)
+    }
+
+    fn check(&self, name: &str) -> Result<(), Refused> {
+        self.check_known()?;
+        self.timing.check()?;
+        self.task.check()?;
+        self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
+        // A tick adds to the task, and must not be refused for that.
+        let TaskDefinition { spec, plan, options } = self.task(name, None, None);
+        if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
+            return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
+        }
+        let TaskPlan { start, deadline, after, .. } = &self.task.plan;
+        let has_date = start.iter().chain(deadline).any(|when| matches!(when, When::At(_)));
+        if after.is_empty() && !has_date { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
+    }
+
+    fn size(&self) -> usize {
+        let timing = match &self.timing {
+            Timing::Cron { expression, zone } => expression.len() + zone.len(),
+            Timing::Every(_) => 0,
+        };
+        let hook = self.on_failure.as_deref().map_or(0, Hook::size);
+        40 + timing + hook + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
+    }
+}
+
+impl ScheduleRecord {
+    fn weight(&self, name: &str) -> u64 {
+        SCHEDULE_BYTES + (name.len() + self.schedule.size()) as u64
+    }
+
+    /// Returns the last task if it has not ended, and does not wait for an operator.
+    fn running(&self, tasks: &Tasks) -> Option<TaskId> {
+        let live = self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()));
+        live.filter(|task| !tasks.doubts.is_held(*task))
+    }
+
+    /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind
+    /// accepts no new tasks. `overlap` is the effect of such an earlier task.
+    pub(crate) fn submit(
+        &mut self,
+        name: &str,
+        date: UnixTime,
+        overlap: Overlap,
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Option<Submitted>, Refused> {
+        if to.pauses.is_draining(&self.schedule.task.spec.kind) {
+            return Ok(None);
+        }
+        let after = match (overlap, self.running(to.tasks)) {
+            (Overlap::Skip, Some(_)) => return Ok(None),
+            (Overlap::Queue, Some(task)) => Some(task),
+            (Overlap::Parallel, Some(_)) | (_, None) => None,
+        };
+        let once_key = Some(schedule_key(name, date)).filter(|_| !is_on(Bug::TicksTwice));
+        let mut task = self.schedule.task(name, once_key, after);
+        task.options.planned_at = (to.tasks.version >= Version::V8).then_some(date);
+        let submitted = to.submit(name, task)?;
+        self.last_task = Some(submitted.task);
+        Ok(Some(submitted))
+    }
+}
+
+impl Submitter<'_, '_> {
+    fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
+        task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
+        self.tasks.check_ceiling(&task, self.ceilings)?;
+        self.tasks.submit_one(task, None, self.pauses, (&mut self.room, &mut self.share), self.step)
+    }
+}
+
+impl Schedules {
+    pub(crate) fn execute(
+        &mut self,
+        operation: &ScheduleOperation,
+        to: &mut Submitter<'_, '_>,
+    ) -> Result<Answer, Refused> {
+        match operation {
+            ScheduleOperation::Define { name, schedule, next } => {
+                self.set(name, (**schedule).clone(), *next, to.room)?
+            }
+            ScheduleOperation::Replace { name, edition, schedule, next } => {
+                let is_current = self.record(name)?.schedule.edition() == *edition;
+                require(is_current || is_on(Bug::ReplacesChangedSchedule), RefusalCode::SCHEDULE_CHANGED, 0)?;
+                self.set(name, (**schedule).clone(), *next, to.room)?
+            }
+            ScheduleOperation::Set { name, schedule, next } => {
+                self.set(name, ScheduleDefinition::verbatim(schedule), *next, to.room)?
+            }
+            ScheduleOperation::Remove(name) => drop(self.remove(name).ok_or(Refused::NotFound)?),
+            ScheduleOperation::Pause(name) => self.change(name, |record| record.is_paused = true)?,
+            ScheduleOperation::Resume { name, next } => self.change(name, |record| {
+                if record.is_paused {
+                    (record.is_paused, record.next) = (false, *next);
+                    record.tally = Tally { skips: record.tally.skips, ..Tally::default() };
+                }
+            })?,
+            ScheduleOperation::Run(name) => {
+                let mut record = self.record(name)?;
+                let submitted = to.submit(name, record.schedule.task(name, None, None))?;
+                // Later ticks take care of the task that still runs.
+                if record.running(to.tasks).is_none() {
+                    record.last_task = Some(submitted.task);
+                    self.insert(name.as_str().into(), record);
+                }
+                return Ok(Answer::Submitted(vec![submitted]));
+            }
+            ScheduleOperation::Tick { name, expected, ticks, next } => {
+                return self.tick(name, (*expected, ticks.as_slice(), *next), to).map(Answer::Submitted);
+            }
+        }
+        Ok(Answer::Ok)
+    }
+
+    fn set(&mut self, name: &str, mut schedule: ScheduleDefinition, next: UnixTime, room: u64) -> Result<(), Refused> {
+        if name.is_empty() {
+            return Err(Refused::Invalid("a schedule needs a name".into()));
+        }
+        check_size(name.len(), MAX_KIND)?;
+        schedule.check(name)?;
+        schedule.task.spec.once_key = None;
+        let record = match self.records.get(name) {
+            Some(old) => {
+                // With the same dates, a tick that is due must not be lost, and an interval does not begin again.
+                let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
+                let next = if is_same { old.next.min(next) } else { next };
+                let returned_from = old.tally.returned_from.filter(|date| is_same && *date > next);
+                let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
+                ScheduleRecord {
+                    schedule,
+                    next,
+                    tally: Tally { hold: None, returned_from, ..old.tally },
+                    runs: RunSummary { failed_hook, ..old.runs.clone() },
+                    ..(**old).clone()
+                }
+            }
+            None => ScheduleRecord::new(schedule, next),
+        };
+        let before = self.records.get(name).map_or(0, |old| old.weight(name));
+        if record.weight(name) > before.saturating_add(room) {
+            return Err(full());
+        }
+        self.insert(name.into(), record);
+        Ok(())
+    }
+
+    /// Returns the size of all schedules, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the hash of all schedules. It is zero if there are none, as in builds that know no schedules.
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all schedules as records of a snapshot image.
+    pub(crate) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.records.into_iter().flat_map(|(name, record)| record.into_items(name))
+    }
+
+    /// Adds a schedule from a snapshot image. Returns false if it is a duplicate or invalid.
+    pub(crate) fn restore(&mut self, name: Arc<str>, record: Arc<ScheduleRecord>) -> bool {
+        let known = record
+            .check_known()
+            .and(record.schedule.check_known())
+            .and(record.schedule.task.options.check_known())
+            .and(record.runs.check_known())
+            .and(record.schedule.on_failure.as_deref().map_or(Ok(()), Hook::check));
+        let is_sound = !self.records.contains_key(&name) && name.len() <= MAX_KIND && known.is_ok();
+        self.insert(name, Arc::unwrap_or_clone(record));
+        is_sound
+    }
+
+    pub(crate) fn record(&self, name: &str) -> Result<ScheduleRecord, Refused> {
+        self.records.get(name).map(|record| (**record).clone()).ok_or(Refused::NotFound)
+    }
+
+    pub(crate) fn change(&mut self, name: &str, change: impl FnOnce(&mut ScheduleRecord)) -> Result<(), Refused> {
+        let mut record = self.record(name)?;
+        change(&mut record);
+        self.insert(name.into(), record);
+        Ok(())
+    }
+
+    /// Adds a record, or replaces the one with this name.
+    pub(crate) fn insert(&mut self, name: Arc<str>, record: ScheduleRecord) {
+        self.remove(&name);
+        self.bytes += record.weight(&name);
+        self.digest.add(record.digest(&name));
+        if let Some(hold) = record.tally.hold {
+            self.holds.insert((hold, name.clone()));
+        } else if !record.is_paused {
+            self.ticks.insert((record.next, name.clone()));
+        }
+        self.records.insert(name, Arc::new(record));
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Arc<ScheduleRecord>> {
+        let (name, record) = self.records.remove_with_key(name)?;
+        self.bytes -= record.weight(&name);
+        self.digest.remove(record.digest(&name));
+        if let Some(hold) = record.tally.hold {
+            self.holds.remove(&(hold, name.clone()));
+        }
+        self.ticks.remove(&(record.next, name));
+        Some(record)
+    }
+}
+
+impl Schedules {
+    /// Computes the hash, the size and the index again from the records, and compares them.
+    #[inline]
+    pub(crate) fn assert_coherent(&self) {
+        let mut fresh = Self::default();
+        for (name, record) in &self.records {
+            assert!(fresh.restore(name.clone(), record.clone()));
+        }
+        assert_eq!(&fresh, self, "an index, the size or the hash of the schedules drifted");
+    }
+}
+
+/// The greatest number of ticks that one proposal names, and of next ticks that are returned together.
+pub const MAX_TICKS: usize = 100;
+
+const EVERY_MIN: Duration = Duration::from_secs(1);
+const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// The difference between two clocks from which on one of them was wrong, in milliseconds. `cron` has the same limit.
+pub(crate) const AHEAD_MS: u64 = 3 * 3_600_000;
+
+/// A tick that is later than this is missed, in milliseconds.
+pub(crate) const LATE_MS: u64 = 60_000;

@@ -1,0 +1,53 @@
+//! Schedules from a lost cluster, which may have run the dates that its successor makes up for.
+//!
+//! If the task of such a schedule runs at most once, each date before the start of the successor submits a held task.
+//! That start is stored as a time of the cluster's clock, so a wall clock that was wrong and is corrected does no harm.
+//!
+//! # Invariants
+//!
+//! * A schedule is inherited until it has decided about a date after the start of the successor.
+//! * No date waits for a held task, or is skipped because of one.
+
+use std::sync::Arc;
+
+use super::{ScheduleRecord, Schedules, Submitter};
+use crate::Delivery;
+use crate::calendar::TOLERANCE_MS;
+use crate::types::{ClusterTime, UnixTime};
+
+impl Schedules {
+    /// Returns the names of the schedules whose task runs at most once.
+    pub(crate) fn at_most_once(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.records.iter().filter(|(_, record)| record.runs_at_most_once()).map(|(name, _)| name)
+    }
+
+    /// Records that a successor has taken over a schedule at this time.
+    pub(crate) fn inherit(&mut self, name: &str, since: ClusterTime) {
+        self.change(name, |record| record.inherited = Some(since)).expect("the caller has listed the schedule");
+    }
+}
+
+impl ScheduleRecord {
+    /// Returns true if the task of a date must be held. The first date that the lost cluster cannot have run ends the
+    /// inheritance. `now` is the date at `time`.
+    pub(super) fn review_doubt(&mut self, date: UnixTime, now: UnixTime, time: ClusterTime) -> bool {
+        let Some(since) = self.inherited else { return false };
+        let start_ms = now.0.saturating_sub(time.0.saturating_sub(since.0));
+        // A clock that is far behind has led the schedule back to dates of the lost cluster.
+        let is_old = date.0 <= start_ms.saturating_add(TOLERANCE_MS) || self.tally.returned_from.is_some();
+        self.inherited = is_old.then_some(since);
+        is_old && self.runs_at_most_once()
+    }
+
+    /// Returns true if so many tasks of its kind are held that further dates wait in the schedule.
+    pub(super) fn has_many_held(&self, to: &Submitter<'_, '_>) -> bool {
+        to.tasks.doubts.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
+    }
+
+    fn runs_at_most_once(&self) -> bool {
+        self.schedule.task.spec.delivery == Delivery::AtMostOnce
+    }
+}
+
+/// The number of held tasks of a kind up to which schedules make up for all dates. An old backup must not fill the cluster.
+const HELD_MAX: u64 = 10_000;

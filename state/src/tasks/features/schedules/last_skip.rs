@@ -1,0 +1,77 @@
+//! The last run that a schedule has skipped. It tells a schedule that skips from one that did so long ago.
+//!
+//! # Invariants
+//!
+//! * No skip is recorded before [`Version::V7`], so older builds compute the same hash and read each snapshot.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ScheduleRecord, Schedules, Submitter};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+
+/// The reason why a date of a schedule submitted no task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SkipReason {
+    /// The task of an earlier date had not ended.
+    Overlap,
+    /// The cluster was out or full.
+    Missed,
+    /// The kind of the task accepted no new tasks.
+    Draining,
+    /// The date was missed, and a lost cluster may have run its at-most-once task.
+    InDoubt,
+}
+
+/// A schedule that has skipped its last run, or any run within the last hour.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SkippingSchedule {
+    /// The name of the schedule.
+    pub name: String,
+    /// The time since the last skip.
+    pub ago: Duration,
+    /// The reason for the last skip.
+    pub reason: SkipReason,
+    /// The last task that the schedule had submitted before.
+    pub after: Option<TaskId>,
+}
+
+/// The last skip of a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LastSkip {
+    at: ClusterTime,
+    reason: SkipReason,
+    /// The last task that the schedule had submitted before.
+    after: Option<TaskId>,
+}
+
+impl ScheduleRecord {
+    pub(super) fn note_skip(&mut self, reason: SkipReason, to: &Submitter<'_, '_>) {
+        if to.tasks.version >= Version::V7 {
+            self.last_skip = Some(LastSkip { at: to.step.time, reason, after: self.last_task });
+        }
+    }
+
+    /// Returns the last skip if it still matters.
+    pub(crate) fn skipping(&self, name: &str, now: ClusterTime) -> Option<SkippingSchedule> {
+        let LastSkip { at, reason, after } = self.last_skip.filter(|_| !self.is_paused)?;
+        let (ago, has_run_since) = (now.since(at), self.last_task != after);
+        (ago < RECENT || !has_run_since).then(|| SkippingSchedule { name: name.to_owned(), ago, reason, after })
+    }
+}
+
+impl Schedules {
+    /// Returns the schedules whose names begin with the prefix.
+    pub(crate) fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a ScheduleRecord)> {
+        let later = self.records.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+        later.map(|(name, record)| (&**name, &**record)).take_while(move |(name, _)| name.starts_with(prefix))
+    }
+}
+
+/// The time for which a skip matters although the schedule has run again.
+const RECENT: Duration = Duration::from_secs(3600);

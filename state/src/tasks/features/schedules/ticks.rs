@@ -1,0 +1,308 @@
+//! The fate of each date of a schedule: it submits a task, waits for its turn, or is skipped for a reason.
+//!
+//! 1. The leader lists the dates that are due ([`Schedules::due`]). Only it computes with time zones.
+//! 2. It proposes the dates of many schedules in one command.
+//! 3. The state decides about each date, by the date of that entry.
+//!
+//! # Invariants
+//!
+//! * Each date of a schedule that is not paused submits one task, or is counted as skipped (D11).
+//! * No date submits its task early, by the date of the state.
+//! * With [`Missed::All`], no date is skipped because the cluster was out. Missed dates wait in the schedule and not
+//!   as tasks, so a long outage or a wrong clock takes no room.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules,
+    SkipReason, Submitter, Timing,
+};
+use crate::calendar::TOLERANCE_MS;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Doubt;
+use crate::types::{ClusterTime, TaskId, UnixTime};
+use crate::{Calendar, Refused};
+
+/// A function that returns the first date of a cron expression in a time zone after a date.
+pub type NextDate = fn(&str, &str, UnixTime) -> Option<UnixTime>;
+
+/// The dates of one schedule that are due. It changes nothing unless the schedule expects this date.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DueDates {
+    /// The name of the schedule.
+    pub name: String,
+    /// The next date of the schedule, as the leader has read it.
+    pub expected: UnixTime,
+    /// The number of dates before `dates` that are too late for a task. Zero with [`Missed::All`].
+    pub passed: u64,
+    /// The dates, oldest first, at most [`MAX_TICKS`].
+    pub dates: Vec<UnixTime>,
+    /// The date after them. It equals `expected` if the leader finds none, and is before it after a wrong clock.
+    pub next: UnixTime,
+}
+
+/// The numbers of dates of a schedule that submitted no task, by reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Skips {
+    /// The task of an earlier date had not ended.
+    pub overlap: u64,
+    /// The cluster was out or full, and the schedule does not make up for all such dates.
+    pub missed: u64,
+    /// The kind of the task accepted no new tasks.
+    pub draining: u64,
+}
+
+/// The part of a schedule's record that exists since [`Version::V4`](crate::version::Version::V4).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    pub(super) skips: Skips,
+    pub(super) hold: Option<Hold>,
+    /// The next date before the clock went back. The dates before it were decided then, so they are not made up for if
+    /// the clock jumps forward again.
+    pub(super) returned_from: Option<UnixTime>,
+}
+
+/// The event for which a schedule waits, although its next date is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Hold {
+    /// The cluster was full, many tasks were held, or the leader found no next date. The schedule tries again at this time.
+    Until(ClusterTime),
+    /// The next date was missed, and has its turn when this task has ended.
+    Behind(TaskId),
+}
+
+impl DueDates {
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub fn size(&self) -> usize {
+        50 + self.name.len() + 10 * self.dates.len()
+    }
+
+    /// Returns the list that moves a schedule to another date without a task.
+    pub(super) fn moving(name: &str, record: &ScheduleRecord, next: UnixTime) -> Self {
+        Self { name: name.to_owned(), expected: record.next, passed: 0, dates: Vec::new(), next }
+    }
+
+    /// Lists the dates of a schedule that are due. Also returns the number of dates that were computed.
+    fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (Self, usize) {
+        if let Some(next) = clock.date_before_return(record) {
+            return (Self::moving(name, record, next), 0);
+        }
+        let LeaderClock { now, cron, .. } = clock;
+        let (timing, is_all) = (&record.schedule.timing, record.schedule.missed == Missed::All);
+        let late = UnixTime(now.0.saturating_sub(LATE_MS));
+        let (mut next, mut passed) = (record.next, 0);
+        if let (Timing::Every(span), false) = (timing, is_all) {
+            next = timing.skip_to(late, next);
+            passed = (next.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
+        }
+        let (mut dates, mut computed) = (VecDeque::new(), 0);
+        while next <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
+            let Some(after) = timing.after(next, cron) else { break };
+            if !is_all && dates.pop_front_if(|date| *date < late).is_some() {
+                passed += 1;
+            }
+            dates.push_back(std::mem::replace(&mut next, after));
+            computed += 1;
+        }
+        (Self { name: name.to_owned(), expected: record.next, passed, dates: dates.into(), next }, computed)
+    }
+
+    /// Returns true if the dates are in order, and have come.
+    fn is_sound(&self, now: UnixTime) -> bool {
+        let has_come = |date: &UnixTime| date.0 <= now.0.saturating_add(TOLERANCE_MS);
+        self.dates.len() <= MAX_TICKS
+            && self.dates.is_sorted_by(|one, other| one < other)
+            && self.dates.iter().all(|date| (self.expected..self.next).contains(date) && has_come(date))
+    }
+}
+
+impl Schedules {
+    /// Returns the first date of all schedules that neither are paused nor wait.
+    pub(crate) fn next_date(&self) -> Option<UnixTime> {
+        self.ticks.get_min().map(|(date, _)| *date)
+    }
+
+    /// Lists the first dates that are due, as many as one command may have.
+    ///
+    /// Schedules that are far behind have a share of their own, so they hold up none that is on time.
+    pub(crate) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
+        let late = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
+        let on_time = self.ticks.range(late.clone()..).take_while(|(next, _)| *next <= clock.now);
+        [self.list(on_time, clock), self.list(self.ticks.range(..late), clock)].concat()
+    }
+
+    /// Lists the dates of the first of these schedules, as many as one share may have.
+    fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
+        let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
+        // Many schedules have the same expression. After an outage, each would compute the same long list.
+        let mut places = BTreeMap::new();
+        for (next, name) in ticks {
+            if dates >= DATES_MAX || computed >= COMPUTED_MAX {
+                break;
+            }
+            let record = &self.records[name];
+            let first = match &record.schedule.timing {
+                Timing::Cron { expression, zone } => {
+                    *places.entry((expression, zone, next, record.schedule.missed == Missed::All)).or_insert(all.len())
+                }
+                Timing::Every(_) => all.len(),
+            };
+            let (due, steps) = match all.get(first) {
+                Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
+                None => DueDates::of(name, record, clock),
+            };
+            (dates, computed) = (dates + due.dates.len().max(1), computed + steps);
+            all.push(due);
+        }
+        all
+    }
+
+    /// Decides about dates that are due. Returns the number of schedules that could not go on, and try again later.
+    pub(crate) fn decide(&mut self, all: &[DueDates], calendar: &Calendar, to: &mut Submitter<'_, '_>) -> u64 {
+        let Some(now) = calendar.date_of(to.step.time) else { return 0 };
+        let mut stuck = 0;
+        for due in all {
+            let Some(mut record) = self.record(&due.name).ok().filter(|record| record.expects(due, now)) else {
+                continue;
+            };
+            record.decide(due, now, calendar, to);
+            stuck += u64::from(matches!(record.tally.hold, Some(Hold::Until(_))));
+            self.insert(due.name.as_str().into(), record);
+        }
+        stuck
+    }
+
+    /// Refuses a first date that comes from a clock that is far behind the leader's. All dates since would be missed.
+    pub(crate) fn check_clock(operation: &ScheduleOperation, now: Option<UnixTime>) -> Result<(), Refused> {
+        let (ScheduleOperation::Define { next, .. }
+        | ScheduleOperation::Replace { next, .. }
+        | ScheduleOperation::Set { next, .. }
+        | ScheduleOperation::Resume { next, .. }) = operation
+        else {
+            return Ok(());
+        };
+        match now.map(|now| now.0.saturating_sub(next.0)).filter(|behind_ms| *behind_ms > AHEAD_MS) {
+            Some(behind_ms) => Err(Refused::Invalid(format!(
+                "the clock of this machine is at least {} h behind that of the master; correct the wrong one",
+                behind_ms / 3_600_000
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the first time at which a schedule tries again.
+    pub(crate) fn next_retry(&self) -> Option<ClusterTime> {
+        match self.holds.get_min()? {
+            (Hold::Until(time), _) => Some(*time),
+            (Hold::Behind(_), _) => None,
+        }
+    }
+
+    /// Lets one schedule try again whose time has come. Returns false if there is none.
+    pub(crate) fn retry_one(&mut self, now: ClusterTime) -> bool {
+        self.next_retry().filter(|time| *time <= now).is_some_and(|time| self.release(Hold::Until(time)))
+    }
+
+    /// Lets the schedule go on that waits for the end of this task, if there is one.
+    pub(crate) fn on_end(&mut self, task: TaskId) {
+        while self.release(Hold::Behind(task)) {}
+    }
+
+    /// Returns the skipped dates of a schedule. They are zero if it does not exist.
+    pub(crate) fn skips(&self, name: &str) -> Skips {
+        self.records.get(name).map(|record| record.tally.skips).unwrap_or_default()
+    }
+
+    /// Lets one schedule go on that waits for this event. Returns false if there is none.
+    fn release(&mut self, hold: Hold) -> bool {
+        let first = self.holds.get_next(&(hold, Arc::default())).filter(|(found, _)| *found == hold).cloned();
+        first.is_some_and(|(_, name)| self.change(&name, |record| record.tally.hold = None).is_ok())
+    }
+}
+
+impl ScheduleRecord {
+    /// Returns true if the leader has listed these dates for the schedule as it is.
+    pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
+        let is_return = due.next < due.expected;
+        !self.is_paused
+            && (self.next == due.expected || is_on(Bug::TicksTwice))
+            && (self.tally.hold.is_none() || is_return)
+            && (due.passed == 0 || self.schedule.missed != Missed::All)
+            && due.is_sound(now)
+    }
+
+    fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut Submitter<'_, '_>) {
+        let retry = Some(Hold::Until(to.step.time + RETRY_AFTER));
+        self.next = due.next;
+        self.tally.hold = retry.filter(|_| due.next == due.expected);
+        if due.next < due.expected {
+            self.last_tick = self.last_tick.filter(|last| *last <= now);
+            self.tally.returned_from = Some(due.expected);
+        }
+        self.tally.returned_from.take_if(|date| *date <= due.next);
+        self.skip(due.passed, SkipReason::Missed, to);
+        for &date in &due.dates {
+            let is_missed = calendar.is_missed(date);
+            let is_late = now.0.saturating_sub(date.0) > LATE_MS;
+            let is_last = due.dates.last() == Some(&date) && due.next > now;
+            let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
+            let is_in_doubt = self.review_doubt(date, now, to.step.time);
+            match self.schedule.missed {
+                Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
+                Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
+                Missed::All if is_missed && earlier.is_some() && !is_on(Bug::SkipsMissedDates) => {
+                    (self.next, self.tally.hold) = (date, earlier.map(Hold::Behind));
+                    return;
+                }
+                Missed::All if is_in_doubt && self.has_many_held(to) => {
+                    (self.next, self.tally.hold) = (date, retry);
+                    return;
+                }
+                _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
+                _ => match self.submit(&due.name, date, self.schedule.overlap, to) {
+                    Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
+                    Ok(Some(_)) => {}
+                    Ok(None) => self.skip(1, SkipReason::Overlap, to),
+                    Err(_) => {
+                        (self.next, self.tally.hold) = (date, retry);
+                        return;
+                    }
+                },
+            }
+            self.last_tick = Some(date);
+        }
+        // Tasks that may run side by side make up for a long outage in portions.
+        if due.dates.len() == MAX_TICKS && self.schedule.missed == Missed::All && calendar.is_missed(due.next) {
+            self.tally.hold = self.running(to.tasks).map(Hold::Behind);
+        }
+    }
+
+    fn skip(&mut self, dates: u64, reason: SkipReason, to: &Submitter<'_, '_>) {
+        if dates == 0 || is_on(Bug::DropsDatesSilently) {
+            return;
+        }
+        let is_in_doubt = reason == SkipReason::Missed && self.inherited.is_some();
+        self.note_skip(if is_in_doubt { SkipReason::InDoubt } else { reason }, to);
+        let count = match reason {
+            SkipReason::Overlap => &mut self.tally.skips.overlap,
+            SkipReason::Missed | SkipReason::InDoubt => &mut self.tally.skips.missed,
+            SkipReason::Draining => &mut self.tally.skips.draining,
+        };
+        *count = count.saturating_add(dates);
+        self.skipped = self.skipped.saturating_add(dates);
+    }
+}
+
+/// The number of dates from which on a share gets no further schedule. A longer step would delay heartbeats (F28).
+const DATES_MAX: usize = 256;
+
+/// The number of dates that are computed for one schedule, and from which on a share gets no further schedule.
+const COMPUTED_MAX: usize = 2_000;
+
+/// The time after which a schedule tries again that could not go on.
+const RETRY_AFTER: Duration = Duration::from_secs(10);

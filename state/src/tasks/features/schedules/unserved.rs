@@ -1,0 +1,65 @@
+//! Runs that have no worker at the next date of their schedule. They go on waiting, but the hook is told (N7).
+//!
+//! # Invariants
+//!
+//! * The hook is told so at most once for a run.
+//! * Only the offers of the workers count. So a run that waits for a slot or for a permit has a worker.
+
+use std::sync::Arc;
+
+use super::ticks::Hold;
+use super::{DueDates, ScheduleRecord};
+use crate::nodes::Run;
+use crate::tasks::views::survey::VISITED_MAX;
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{ClusterChange, FailureNotice, State, TaskStage};
+
+impl State {
+    /// Looks at the last runs of those of these schedules whose next date has come.
+    pub(crate) fn review_due_runs(&mut self, all: &[DueDates], changes: &mut Vec<ClusterChange>) {
+        let Some(now) = self.date() else { return };
+        for due in all {
+            let has_date = |record: &Arc<ScheduleRecord>| {
+                (record.expects(due, now) && !due.dates.is_empty())
+                    || matches!(record.tally.hold, Some(Hold::Behind(_)))
+            };
+            if self.schedules.records.get(due.name.as_str()).is_some_and(has_date) {
+                self.review_run(&due.name, changes);
+            }
+        }
+    }
+
+    /// Looks at the runs behind which missed dates wait, after a worker has gone. No tick comes for their schedules.
+    pub(super) fn review_awaited_runs(&mut self, changes: &mut Vec<ClusterChange>) {
+        let waiting = self.schedules.holds.range((Hold::Behind(TaskId(0)), Arc::default())..);
+        for (_, name) in Vec::from_iter(waiting.take(VISITED_MAX).cloned()) {
+            self.review_run(&name, changes);
+        }
+    }
+
+    fn review_run(&mut self, name: &str, changes: &mut Vec<ClusterChange>) {
+        let record = &self.schedules.records[name];
+        if self.version < Version::V9 || record.schedule.on_failure.is_none() || record.is_paused {
+            return;
+        }
+        let untold = record.running(&self.tasks).filter(|run| record.runs.unserved != Some(*run));
+        let Some(run) = untold.filter(|run| self.lacks_worker(*run)) else { return };
+        let mut record = ScheduleRecord::clone(record);
+        record.runs.unserved = Some(run);
+        let notice = FailureNotice { schedule: Some(name.into()), has_no_worker: true, ..self.tasks.notice_of(run) };
+        self.start_hook(&mut record, notice, changes);
+        self.schedules.insert(name.into(), record);
+    }
+
+    fn lacks_worker(&self, task: TaskId) -> bool {
+        if self.tasks.stage(task) != Some(TaskStage::Pending) || self.tasks.workflows.is_asleep(task) {
+            return false;
+        }
+        let need = self.tasks.records[&task].record().requirements();
+        // An outside worker offers no slot while it is too busy to poll.
+        let takes_tasks = |it: &Run| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
+        let mut workers = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
+        !self.pauses.is_paused(&need.kind) && !workers.any(|it| need.is_met_by(&it.offer) && takes_tasks(it))
+    }
+}

@@ -1,0 +1,193 @@
+//! Attempts that have lost their grant, and whose process may still run.
+//!
+//! A cancellation, a deadline or a time limit ends an attempt in the log at once, but its handler needs time to return.
+//! The attempt is **stopping** until its worker confirms the end, or until the worker's session has ended. By then the
+//! worker has stopped the attempt by its own clock (F26), unless the task survives outages (D26).
+//!
+//! Evidence of a worker's death is no proof. So an attempt that evidence takes back is stopping, too, if it has permits,
+//! resources or undo records, or if a step of it or of an ancestor has an undo task. Other tasks run again at once (D5).
+//!
+//! # Invariants
+//!
+//! * A stopping attempt keeps the permits, the resources and the key of its task (D14).
+//! * The task's next attempt, its undo tasks and the tasks that wait for its end start only after the stop.
+//! * The record of the task is not removed before the stop.
+//! * A task has at most one stopping attempt, and no live one beside it.
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::image::Item;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{Attempt, ClusterTime, Fence, NodeId, SessionId, TaskId};
+use crate::version::Version;
+use crate::{Assigned, ClusterChange, ReleaseCause, Step};
+
+/// An attempt that must stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StoppingAttempt {
+    /// The task and the number of the attempt.
+    pub attempt: Attempt,
+    /// The fence of its grant.
+    pub fence: Fence,
+    /// The node of the worker.
+    pub node: NodeId,
+    /// The session of the worker.
+    pub session: SessionId,
+    /// The earliest time of the next attempt. Until the stop, the task is pending until [`ClusterTime::NEVER`].
+    not_before: ClusterTime,
+}
+
+/// All stopping attempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Stopping {
+    attempts: OrdMap<TaskId, StoppingAttempt>,
+    by_session: OrdSet<(SessionId, TaskId)>,
+    digest: Sum,
+}
+
+/// The knowledge about the process of an attempt whose grant ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::tasks) enum Process {
+    /// Nothing has to wait for it.
+    Over,
+    /// It may still run.
+    MayRun,
+}
+
+impl Stopping {
+    /// Returns true if an attempt of this task is stopping.
+    pub(in crate::tasks) fn has(&self, task: TaskId) -> bool {
+        self.attempts.contains_key(&task)
+    }
+
+    /// Returns the attempts of a session.
+    pub(in crate::tasks) fn under(&self, session: SessionId) -> impl Iterator<Item = &StoppingAttempt> {
+        let tasks = self.by_session.range((session, TaskId(0))..=(session, TaskId(u64::MAX)));
+        tasks.filter_map(|(_, task)| self.attempts.get(task))
+    }
+
+    /// Returns the hash of all attempts. It is zero if there are none.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns all attempts as records of a snapshot image. They come after the tasks, and before their plans.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        self.attempts.into_iter().map(|(_, stopping)| Item::Stopping(stopping))
+    }
+
+    fn insert(&mut self, stopping: StoppingAttempt) {
+        self.digest.add(fingerprint(Tag::Stopping, &stopping));
+        self.by_session.insert((stopping.session, stopping.attempt.task));
+        self.attempts.insert(stopping.attempt.task, stopping);
+    }
+
+    fn remove(&mut self, task: TaskId) -> Option<StoppingAttempt> {
+        let stopping = self.attempts.remove(&task)?;
+        self.digest.remove(fingerprint(Tag::Stopping, &stopping));
+        self.by_session.remove(&(stopping.session, task));
+        Some(stopping)
+    }
+}
+
+impl Tasks {
+    /// Returns all stopping attempts.
+    pub fn all_stopping(&self) -> Vec<StoppingAttempt> {
+        self.stopping.attempts.values().copied().collect()
+    }
+
+    /// Returns the stopping attempt of a task, if it has one.
+    pub(crate) fn stopping_of(&self, id: TaskId) -> Option<StoppingAttempt> {
+        self.stopping.attempts.get(&id).copied()
+    }
+
+    /// Returns the fence of the attempt of a task that may run: the live one, or the stopping one.
+    pub fn running_fence(&self, id: TaskId) -> Option<Fence> {
+        let live = self.records.get(&id).and_then(|stored| stored.record().grant()).map(|grant| grant.fence);
+        live.or_else(|| self.stopping_of(id).map(|stopping| stopping.fence))
+    }
+
+    /// Returns what is known of the process of an attempt that the master takes back.
+    pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> Process {
+        let is_undone = self.undo.concerns(id) || self.precedes_undo(id);
+        let is_guarded = (self.resources_of(id).is_some() || self.permits.knows(id) || is_undone)
+            && !is_on(Bug::EvidenceFreesPermits);
+        match cause {
+            ReleaseCause::TimedOut => Process::MayRun,
+            ReleaseCause::Evidence | ReleaseCause::NotHeld if is_guarded => Process::MayRun,
+            _ => Process::Over,
+        }
+    }
+
+    /// Records that an attempt is stopping, if its process may still run. Its grant ends next. Returns true if so.
+    pub(in crate::tasks) fn begin_stop(
+        &mut self,
+        (id, grant): (TaskId, Assigned),
+        process: Process,
+        not_before: ClusterTime,
+        step: &mut Step<'_>,
+    ) -> bool {
+        if process == Process::Over || self.version < Version::V4 || is_on(Bug::FreesBeforeTheStop) {
+            return false;
+        }
+        let Assigned { number, fence, node, session, .. } = grant;
+        let stopping = StoppingAttempt { attempt: Attempt { task: id, number }, fence, node, session, not_before };
+        self.stopping.insert(stopping);
+        step.changes.push(ClusterChange::Stopping(stopping));
+        true
+    }
+
+    /// Handles a worker's confirmation that an attempt has stopped. A repetition changes nothing.
+    pub(crate) fn confirm_stop(&mut self, id: TaskId, fence: Fence, step: &mut Step<'_>) {
+        if self.stopping_of(id).is_some_and(|stopping| stopping.fence == fence) {
+            self.end_stop(id, step);
+        } else {
+            step.changes.push(ClusterChange::Stopped { task: id, fence });
+        }
+    }
+
+    /// Ends the stopping attempts of a session that has just ended.
+    pub(in crate::tasks) fn end_stops(&mut self, session: SessionId, step: &mut Step<'_>) {
+        while let Some(&(found, id)) = self.stopping.by_session.get_next(&(session, TaskId(0)))
+            && found == session
+        {
+            self.end_stop(id, step);
+        }
+    }
+
+    /// Adds a stopping attempt from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::tasks) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
+        let id = stopping.attempt.task;
+        let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
+        let (end, waits) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
+        let is_sound = (end.is_some() || waits) && !self.stopping.has(id) && self.plans.is_empty();
+        if is_sound {
+            self.stopping.insert(stopping);
+            self.settle(id);
+        }
+        is_sound
+    }
+
+    /// Lets everything go on that has waited for the stop.
+    fn end_stop(&mut self, id: TaskId, step: &mut Step<'_>) {
+        let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
+        step.changes.push(ClusterChange::Stopped { task: id, fence });
+        let record = self.records.get(&id).expect("the record stays until the stop").record();
+        if let Some(end) = record.end() {
+            let is_replayable = record.is_replayable(self.version);
+            self.follow_member(id);
+            self.close(id, end, is_replayable);
+            if self.workflows.is_closing(id) {
+                self.go_on_closing(id, step);
+            } else {
+                self.undo_next(id, ClusterTime::NEVER, std::time::Duration::ZERO, step);
+            }
+            return self.follow_undo(id, step);
+        }
+        let not_before = self.undo_before_retry(id, not_before.max(step.time), step);
+        step.changes.push(self.resume_at(id, not_before).unwrap_or(ClusterChange::HeldBack(id)));
+    }
+}

@@ -1,0 +1,323 @@
+//! Undo records: tasks that undo the side effects of an attempt, if the attempt ends without a result.
+//!
+//! A handler adds such a record before each side effect. If the result of the attempt is recorded, the records are
+//! removed in the same step. If the attempt ends in any other way, the last record becomes a task. When that task has
+//! ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the task
+//! is pending until [`ClusterTime::NEVER`].
+//!
+//! # Invariants
+//!
+//! * Undo records belong to a task with a live or stopping attempt, to one whose last attempt is being undone, or
+//!   to one that waits for the stop of its children.
+//! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
+//!   attempt has.
+//! * A record counts for at least as many bytes as the task that it becomes, apart from the key that it gets from a
+//!   closing task. So undo tasks are never refused.
+//! * An undo task has neither undo records nor a once key. So no task waits for itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_UNDO, PLAN_BYTES, full};
+use crate::compat::{is_same_undo, undo_digest, undo_item};
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::image::Item;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::records::record::spec_weight;
+use crate::tasks::{Delivery, Doubt, Tasks};
+use crate::types::{ClusterTime, Fence, TaskId};
+use crate::{
+    Answer, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
+    TaskState, When,
+};
+
+/// All undo records, and the undo tasks that have not ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Undo {
+    /// The records, by the task and their number, counted from zero.
+    records: OrdMap<(TaskId, u32), Arc<TaskDefinition>>,
+    /// The tasks whose last attempt is being undone.
+    running: OrdMap<TaskId, Undoing>,
+    /// The same pairs, by the undo task.
+    tasks: OrdMap<TaskId, TaskId>,
+    /// Size of all records, in bytes.
+    bytes: u64,
+    digest: Sum,
+}
+
+/// The present undo task of a task, and what follows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Undoing {
+    /// The undo task.
+    by: TaskId,
+    /// The earliest time of the next attempt.
+    not_before: ClusterTime,
+}
+
+impl Undo {
+    /// Returns the size of all records and pairs, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.bytes + PLAN_BYTES * self.running.len() as u64
+    }
+
+    /// Returns the hash of all records and pairs. It is zero if there are none, as in builds that know no undo records.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.digest.value()
+    }
+
+    /// Returns the undo task that has to end before the next attempt of this task.
+    pub(in crate::tasks) fn task_of(&self, task: TaskId) -> Option<TaskId> {
+        self.running.get(&task).map(|undoing| undoing.by)
+    }
+
+    /// Returns the task that this one undoes.
+    pub(in crate::tasks) fn undone_by(&self, by: TaskId) -> Option<TaskId> {
+        self.tasks.get(&by).copied()
+    }
+
+    /// Returns true if a task has undo records, or is an undo task.
+    pub(in crate::tasks) fn concerns(&self, task: TaskId) -> bool {
+        self.has_records(task) || self.tasks.contains_key(&task)
+    }
+
+    pub(in crate::tasks) fn has_records(&self, task: TaskId) -> bool {
+        self.of(task).next().is_some()
+    }
+
+    /// Returns the task of each record with this guarantee.
+    pub(in crate::tasks) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
+        self.records.iter().filter(move |(_, undo)| undo.spec.delivery == delivery).map(|((task, _), _)| *task)
+    }
+
+    /// Removes the records of a task.
+    pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
+        while self.pop(task).is_some() {}
+    }
+
+    /// Sets the earliest time of the next attempt of a task whose last one is being undone.
+    pub(super) fn set_next_attempt(&mut self, task: TaskId, not_before: ClusterTime) {
+        if let Some(by) = self.task_of(task) {
+            self.end(by);
+            self.begin(task, Undoing { by, not_before });
+        }
+    }
+
+    /// Returns all records of a snapshot image. They come after the tasks.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let Self { records, running, .. } = self;
+        let running = running.into_iter().map(|(task, undoing)| Item::Undoing(task, undoing));
+        running.chain(records.into_iter().map(|((task, number), undo)| undo_item(task, number, undo)))
+    }
+
+    /// Returns the records of a task, in the order of their numbers.
+    fn of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (u32, &Arc<TaskDefinition>)> {
+        self.records.range((task, 0)..=(task, u32::MAX)).map(|(&(_, number), undo)| (number, undo))
+    }
+
+    /// Returns the number of the next record of a task.
+    fn next_number(&self, task: TaskId) -> u32 {
+        self.of(task).next_back().map_or(0, |(last, _)| last + 1)
+    }
+
+    fn push(&mut self, task: TaskId, undo: Arc<TaskDefinition>) {
+        let number = self.next_number(task);
+        self.bytes += weight(&undo);
+        self.digest.add(undo_digest(task, number, &undo));
+        self.records.insert((task, number), undo);
+    }
+
+    /// Removes the last record of a task.
+    fn pop(&mut self, task: TaskId) -> Option<Arc<TaskDefinition>> {
+        if self.records.is_empty() {
+            return None;
+        }
+        let is_first = is_on(Bug::UndoesForwards);
+        let (number, _) = if is_first { self.of(task).next() } else { self.of(task).next_back() }?;
+        let undo = self.records.remove(&(task, number))?;
+        self.bytes -= weight(&undo);
+        self.digest.remove(undo_digest(task, number, &undo));
+        Some(undo)
+    }
+
+    fn begin(&mut self, task: TaskId, undoing: Undoing) {
+        self.digest.add(fingerprint(Tag::Undoing, &(task, undoing)));
+        self.tasks.insert(undoing.by, task);
+        self.running.insert(task, undoing);
+    }
+
+    /// Removes a pair, if this is an undo task. Returns the original task, and the earliest time of its next attempt.
+    fn end(&mut self, by: TaskId) -> Option<(TaskId, ClusterTime)> {
+        let task = self.tasks.remove(&by)?;
+        let undoing = self.running.remove(&task)?;
+        self.digest.remove(fingerprint(Tag::Undoing, &(task, undoing)));
+        Some((task, undoing.not_before))
+    }
+}
+
+impl Tasks {
+    /// Adds an undo record to a live attempt. A record that the attempt has already is not added again, so the request
+    /// can be repeated. `room` is the number of bytes that may be added.
+    pub(crate) fn add_undo(
+        &mut self,
+        id: TaskId,
+        fence: Fence,
+        undo: &TaskDefinition,
+        room: u64,
+    ) -> Result<Answer, Refused> {
+        check(undo)?;
+        let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
+        if grant.is_none_or(|grant| grant.fence != fence) {
+            return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
+        }
+        self.check_undo_of(id, undo)?;
+        if self.undo.of(id).any(|(_, known)| is_same_undo(known, undo)) {
+            return Ok(Answer::Ok);
+        }
+        if self.undo.next_number(id) >= MAX_UNDO {
+            return Err(Refused::Invalid(format!("an attempt can have {MAX_UNDO} undo records, and {id} has them")));
+        }
+        if weight(undo) > room {
+            return Err(full());
+        }
+        self.undo.push(id, Arc::new(undo.clone()));
+        Ok(Answer::Ok)
+    }
+
+    /// Refuses a valid undo task that this task cannot have.
+    pub(in crate::tasks) fn check_undo_of(&self, id: TaskId, undo: &TaskDefinition) -> Result<(), Refused> {
+        if self.undo.tasks.contains_key(&id) {
+            return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
+        }
+        // Undo tasks wait for the stop of the attempt before them, and the end of a session proves none of a survivor.
+        let survives = self.records.get(&id).is_some_and(|stored| !stored.record().options.survive_outage().is_zero());
+        if survives || !undo.options.survive_outage.is_zero() {
+            return Err(Refusal::new(RefusalCode::UNDONE_SURVIVOR).into());
+        }
+        Ok(())
+    }
+
+    /// Returns true if the attempt or the steps of a task have undo tasks that have not begun.
+    pub(in crate::tasks) fn has_undo_records(&self, id: TaskId) -> bool {
+        self.undo.has_records(id) || self.workflows.has_undos(id)
+    }
+
+    /// Submits the last undo record of a task whose attempt has ended. Returns false if there is none. The undo task
+    /// starts after `pause`, and the next attempt of the original task not before `not_before`.
+    pub(in crate::tasks) fn undo_next(
+        &mut self,
+        id: TaskId,
+        not_before: ClusterTime,
+        pause: Duration,
+        step: &mut Step<'_>,
+    ) -> bool {
+        self.undo.pop(id).map(|undo| self.submit_undo(id, &undo, (not_before, pause), step)).is_some()
+    }
+
+    /// Submits an undo task whose record was just removed, with the times of [`Self::undo_next`].
+    pub(in crate::tasks) fn submit_undo(
+        &mut self,
+        id: TaskId,
+        undo: &TaskDefinition,
+        (not_before, pause): (ClusterTime, Duration),
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
+        let spec = TaskSpec { keep: undo.spec.keep.max(self.keep_of_closing(id)), ..undo.spec.clone() };
+        let by = self.record(&spec, plan.as_ref(), Some(&undo.options.clone().into()), step).task;
+        self.undo.begin(id, Undoing { by, not_before });
+        if self.workflows.is_closing(id) {
+            // Another task may have taken the key while this one slept.
+            let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
+            self.add_limits(by, &key, undo.spec.priority);
+        }
+        let may_have_run = self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
+        if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
+            self.add_doubt(by, Doubt::Start);
+        }
+        if !self.has_undo_records(id) {
+            self.doubts.settle_undo(id);
+        }
+        by
+    }
+
+    /// Begins to undo an attempt after which the task runs again. Returns the time until which the task is pending.
+    pub(in crate::tasks) fn undo_before_retry(
+        &mut self,
+        id: TaskId,
+        not_before: ClusterTime,
+        step: &mut Step<'_>,
+    ) -> ClusterTime {
+        let is_undone = self.undo_next(id, not_before, Duration::ZERO, step);
+        if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before }
+    }
+
+    /// Continues after the end and the closing of a task, if it was an undo task: with the next undo record, or with the next attempt
+    /// of the original task.
+    pub(in crate::tasks) fn follow_undo(&mut self, by: TaskId, step: &mut Step<'_>) {
+        if self.workflows.is_closing(by) {
+            return;
+        }
+        let Some((id, not_before)) = self.undo.end(by) else { return };
+        if self.undo_next(id, not_before, Duration::ZERO, step) {
+            return;
+        }
+        self.go_on_closing(id, step);
+        // The original task may have ended, and its record may have expired.
+        if self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER }) {
+            step.changes.extend(self.resume_at(id, not_before.max(step.time)));
+        }
+    }
+
+    /// Adds an undo record from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(in crate::tasks) fn restore_undo(&mut self, id: TaskId, number: u32, undo: Arc<TaskDefinition>) -> bool {
+        let has_owner =
+            self.running_fence(id).is_some() || self.undo.running.contains_key(&id) || self.workflows.is_closing(id);
+        let is_next = number < MAX_UNDO && number == self.undo.next_number(id);
+        let is_sound = has_owner && is_next && check(&undo).is_ok();
+        if is_sound {
+            self.undo.push(id, undo);
+        }
+        is_sound
+    }
+
+    /// Adds the undo task of a task from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(in crate::tasks) fn restore_undoing(&mut self, id: TaskId, undoing: Undoing) -> bool {
+        let is_new = !self.undo.running.contains_key(&id) && !self.undo.tasks.contains_key(&undoing.by);
+        let is_sound = is_new && id < undoing.by && !self.is_over(undoing.by);
+        if is_sound {
+            self.undo.begin(id, undoing);
+        }
+        is_sound
+    }
+}
+
+impl Tasks {
+    /// Returns the size of all undo records, in bytes.
+    #[inline]
+    pub fn undo_bytes(&self) -> u64 {
+        self.undo.bytes()
+    }
+}
+
+/// Refuses an undo task that is invalid, or that could wait for the task that waits for it.
+pub(in crate::tasks) fn check(undo: &TaskDefinition) -> Result<(), Refused> {
+    undo.check()?;
+    if undo.spec.once_key.is_some() {
+        return Err(Refused::Invalid("an undo task cannot have a once key".into()));
+    }
+    if undo.plan == TaskPlan::default() { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_UNDO).into()) }
+}
+
+/// Returns the size that an undo record counts for, in bytes. It is an upper bound of what its task will count for,
+/// together with the pair and the start time.
+pub(in crate::tasks) fn weight(undo: &TaskDefinition) -> u64 {
+    2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Requirements::of_definition(undo).bytes()
+}
+
+/// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is
+/// over. A worker that is cut off from the cluster runs it until its session has ended, which takes 15 seconds in the
+/// slowest profile.
+pub(in crate::tasks) const UNDO_PAUSE: Duration = Duration::from_secs(20);

@@ -1,0 +1,34 @@
+//! Bounds on the steps of a task.
+
+use std::time::Duration;
+
+/// The greatest number of steps, sleeps, signals and sets of children of one task.
+pub const MAX_TASK_STEPS: u32 = 1_000;
+/// The greatest length of the name of a step, in bytes.
+pub const MAX_STEP_NAME: usize = 128;
+/// The greatest size of the value of a step or a signal, in bytes.
+pub const MAX_STEP_VALUE: usize = 256 * 1024;
+/// The greatest size of all values of one task, in bytes. Each attempt reads them.
+pub const MAX_STEP_VALUES: usize = 4 * 1024 * 1024;
+/// The greatest number of signals and steps for the first of which one wait waits.
+pub const MAX_SOURCES: usize = 64;
+/// The greatest number of queued signals of one task that no wait has taken.
+pub const MAX_QUEUED_SIGNALS: usize = 1_000;
+/// The number of taken signals of one task whose repetitions are recognised.
+pub const KEPT_SIGNAL_IDS: usize = 1_000;
+/// The greatest size of a child that an answer shows within its step, in bytes.
+pub const MAX_INLINE_CHILD: usize = 64 * 1024;
+/// The greatest number of children of one step.
+pub const MAX_CHILDREN: u64 = 100_000;
+/// The greatest number of levels of a tree of tasks, with its root.
+pub const MAX_TREE_LEVELS: usize = 16;
+/// The longest sleep, and the longest wait for a signal.
+pub const MAX_WAIT: Duration = Duration::from_secs(366 * 24 * 3600);
+/// The timeout of the wait for a signal that has none of its own.
+pub const SIGNAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The longest time from a [pause](crate::Suspension::Pause) of a task to its next attempt.
+pub const STEP_PAUSE: Duration = Duration::from_secs(60);
+/// The greatest size of the detail of a step's error, in bytes.
+pub const MAX_ERROR_DETAIL: usize = 16 * 1024;
+/// The time for which the step keys of undone work are not used again, after its record has expired.
+pub const RETIRED_KEY_KEEP: Duration = Duration::from_secs(90 * 24 * 3600);

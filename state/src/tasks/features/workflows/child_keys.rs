@@ -1,0 +1,193 @@
+//! The once keys of children, which stay the same in a replay of their parent and after a restore (W12).
+//!
+//! The **place** of a child is a hash of its parent's key, its step, its number, its kind and its input. Its key is its
+//! place and its **round**: the number of earlier children at that place whose steps were undone. The keys of its own
+//! children follow from both, so a new round renews them, too. So does a restart of the parent.
+//!
+//! A replay may fail before it comes to the children, and the earlier records may be removed by then. So the rounds
+//! belong to a **line**: the root of a tree, and all replays that have its keys.
+//!
+//! # Invariants
+//!
+//! * The hash of a place never changes between releases, because other systems remember the keys.
+//! * The rounds of a line stay while one of its tasks has a record, or its once key is retired. Then they are removed
+//!   in portions.
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::retired_keys::RetiredKeys;
+use crate::TaskDefinition;
+use crate::bounds::{MAX_EXPIRED_AT_ONCE, PLAN_BYTES};
+use crate::digest::{Tag, fingerprint};
+use crate::mutants::{Bug, is_on};
+use crate::table::{Row, Table};
+use crate::tasks::{Record, Tasks};
+use crate::types::{ClusterTime, JobId, TaskId};
+
+/// The facts from which a worker makes the once key of a child.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ChildKey {
+    /// The first task of the line.
+    line: TaskId,
+    /// True if that task has no once key. Its id is unique only in its cluster.
+    is_local: bool,
+    place: Place,
+    round: u32,
+}
+
+/// A hash of 128 bits.
+pub(super) type Place = (u64, u64);
+
+/// The round of the next child at a place. Zero is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Round(pub(super) u32);
+
+/// The rounds of all lines. A line is named by its first task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lines {
+    pub(super) rounds: Table<Round>,
+    /// The later tasks that have a record, by their lines.
+    pub(super) replays: OrdSet<(TaskId, TaskId)>,
+    /// The lines that have rounds and no record.
+    pub(super) discarded: OrdSet<TaskId>,
+    pub(super) retired: RetiredKeys,
+}
+
+impl ChildKey {
+    /// An upper bound of its encoded size as an option, in bytes.
+    pub(in crate::tasks) const BYTES: u64 = 40;
+
+    /// Returns the once key in the cluster with this name.
+    #[must_use]
+    pub fn text(&self, cluster: &str) -> String {
+        let key = format!("{:016x}{:016x}-{}", self.place.0, self.place.1, self.round);
+        if self.is_local { format!("{cluster}/{key}") } else { key }
+    }
+}
+
+impl Tasks {
+    /// Gives keys to the members of a job from the number `first` on, if a step owns the job.
+    pub(in crate::tasks) fn give_child_keys(&self, (job, first): (JobId, u64), members: &mut [TaskDefinition]) {
+        let Some(owner) = self.jobs.owner(job) else { return };
+        let record = self.records[&owner].record();
+        let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
+        if restarts > 0 && !is_on(Bug::RestartKeepsKeys) {
+            parent.place = place_of(&(parent.place, restarts));
+        }
+        let name: &str = &self.workflows.open_jobs[&(owner, job)];
+        for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
+            let place = place_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));
+            let round = self.workflows.lines.next_round(parent.line, place);
+            options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
+        }
+    }
+
+    /// Begins the next round of the keys of a task that has just ended, if its steps are about to be undone.
+    pub(in crate::tasks) fn retire_keys(&mut self, id: TaskId, now: ClusterTime) {
+        if !self.workflows.has_undos(id) || is_on(Bug::ReusesUndoneKeys) {
+            return;
+        }
+        let key = self.records[&id].record().options.child_key();
+        if let Some(ChildKey { line, place, round, .. }) = key {
+            // A new task with the once key of the root may run beside its replay, and be rounds ahead.
+            let known = self.workflows.lines.next_round(line, place);
+            self.put_round(line, place, known.max(round.saturating_add(1)));
+        }
+        if let Some(root) = self.path_to_root(id).last().and_then(|root| self.records.get(&root)).cloned() {
+            self.retire_once_key(&root.record(), now);
+        }
+    }
+
+    /// Stores a round. Returns true if its place had none.
+    pub(super) fn put_round(&mut self, line: TaskId, place: Place, round: u32) -> bool {
+        let is_new = self.workflows.lines.rounds.insert(&(line, place), Round(round)).is_none();
+        self.review_line(line);
+        is_new
+    }
+
+    /// Adds a record to its line, if it is a replay.
+    pub(in crate::tasks) fn join_line(&mut self, record: &Record) {
+        self.workflows.lines.replays.extend(record.options.resumes().map(|first| (first.task, record.id())));
+    }
+
+    /// Takes a record that was removed out of its line.
+    pub(in crate::tasks) fn leave_line(&mut self, record: &Record) {
+        self.retire_once_key(record, record.end().expect("only an ended task is removed"));
+        let Some(first) = record.options.resumes() else { return self.review_line(record.id()) };
+        self.workflows.lines.replays.remove(&(first.task, record.id()));
+        self.review_line(first.task);
+    }
+
+    /// Removes a limited number of the rounds of lines without a record.
+    pub(crate) fn discard_rounds(&mut self) {
+        let lines = &mut self.workflows.lines;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(&line) = lines.discarded.get_min() else { break };
+            let place = lines.first_place(line).expect("it has rounds while it is listed");
+            lines.rounds.remove(&(line, place));
+            if lines.first_place(line).is_none() {
+                lines.discarded.remove(&line);
+            }
+        }
+    }
+
+    /// Begins to remove the rounds of a line, if no later task can join it.
+    pub(super) fn review_line(&mut self, line: TaskId) {
+        let lines = &self.workflows.lines;
+        if lines.has_rounds(line) && !self.has_record_in(line) && !lines.retired.has_line(line) {
+            self.workflows.lines.discarded.insert(line);
+        }
+    }
+
+    pub(super) fn has_record_in(&self, line: TaskId) -> bool {
+        self.records.contains_key(&line) || self.workflows.lines.has_replays(line)
+    }
+}
+
+impl Lines {
+    pub(super) fn has_rounds(&self, line: TaskId) -> bool {
+        !self.rounds.is_empty() && self.first_place(line).is_some()
+    }
+
+    fn next_round(&self, line: TaskId, place: Place) -> u32 {
+        self.rounds.get(&(line, place)).map_or(0, |next| next.0)
+    }
+
+    fn first_place(&self, line: TaskId) -> Option<Place> {
+        self.rounds.range((line, (0, 0))..=(line, (u64::MAX, u64::MAX))).next().map(|((_, place), _)| *place)
+    }
+
+    fn has_replays(&self, line: TaskId) -> bool {
+        self.replays.range((line, TaskId(0))..=(line, TaskId(u64::MAX))).next().is_some()
+    }
+}
+
+impl Row for Round {
+    type Key = (TaskId, Place);
+    const TAG: Tag = Tag::ChildKey;
+
+    fn weight(&self, _: &Self::Key) -> u64 {
+        PLAN_BYTES
+    }
+}
+
+/// Returns the key of a task with children. That of a root has the same source as the keys of its steps.
+fn key_of_parent(record: &Record) -> ChildKey {
+    record.options.child_key().unwrap_or_else(|| {
+        let own = (record.id(), &record.spec().once_key);
+        let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
+        let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));
+        let is_local = given.is_none();
+        ChildKey {
+            line,
+            is_local,
+            place: place_of(&(given, is_local.then_some(line))),
+            round: record.options.unpack().key_round,
+        }
+    })
+}
+
+pub(super) fn place_of(facts: &impl Serialize) -> Place {
+    (fingerprint(Tag::ChildKey, &(0_u64, facts)), fingerprint(Tag::ChildKey, &(1_u64, facts)))
+}

@@ -1,0 +1,130 @@
+//! Children: the members of a job that a step owns (W6).
+//!
+//! A task waits only for its own children, so there are no cycles. The job keeps their outcomes until the steps of the
+//! parent are removed.
+
+use super::bounds::{MAX_CHILDREN, MAX_TREE_LEVELS};
+use super::records::StoredStep;
+use super::steps::Target;
+use super::{NewChildren, StepChildren, StepKind, StepOutcome};
+use crate::answer::require;
+use crate::bounds::{MAX_KIND, cut};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{Fence, JobId, TaskId};
+use crate::{JobTask, Options, Parent, RefusalCode, Refused, Step};
+
+impl Tasks {
+    /// Submits those of these children that their step lacks.
+    pub(super) fn add_children(
+        &mut self,
+        target: Target<'_>,
+        fence: Fence,
+        part: &NewChildren,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        self.check_may_wait(target.task)?;
+        let mut stored = self.reach(target, StepKind::Children)?;
+        if stored.record.outcome.is_some() {
+            return Ok(());
+        }
+        let parent = self.records[&target.task].record();
+        let alike = format!("{}/{}", parent.spec().kind, target.name);
+        let name = format!("{alike}/{}", target.task);
+        // Tenants take turns, so many children block no other work (J11). Like steps share one, and so end in order.
+        let tenant = parent.tenant().or((part.total > 1).then(|| cut(&alike, MAX_KIND))).map(str::to_owned);
+        let inherited =
+            Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
+        let tasks: Vec<JobTask> = part.tasks.iter().map(|task| child(task, &inherited)).collect();
+        self.check_children(target.task, &tasks, part.undo.is_some())?;
+        let job = if let Some(children) = &stored.record.children {
+            require(children.total == part.total, RefusalCode::JOB_TOTAL, children.total)?;
+            children.job
+        } else {
+            (stored.record.attempt, stored.record.began) = (attempt, Some(step.time));
+            self.begin_children(target, stored, name, part, step)?
+        };
+        self.add_to_owned_job((job, part.first), &tasks, target.allowance, step)?;
+        if is_on(Bug::JoinsAtOnce) {
+            self.on_children_ended(target.task, job, step);
+        }
+        Ok(())
+    }
+
+    /// Stores a step with an empty job, which has room for all its children.
+    fn begin_children(
+        &mut self,
+        target: Target<'_>,
+        mut stored: StoredStep,
+        name: String,
+        part: &NewChildren,
+        step: &mut Step<'_>,
+    ) -> Result<JobId, Refused> {
+        require(part.first == 1, RefusalCode::JOB_GAP, 1)?;
+        require(part.total <= MAX_CHILDREN, RefusalCode::MANY_CHILDREN, part.total)?;
+        require(self.path_to_root(target.task).count() < MAX_TREE_LEVELS, RefusalCode::DEEP_TREE, 0)?;
+        let undo = part.undo.as_ref().filter(|_| !stored.record.has_undo);
+        undo.iter().try_for_each(|by| self.check_step_undo(target, by))?;
+        self.workflows.admit(target, &stored.record)?;
+        let job = self.jobs.create_owned(target.task, &name, part, target.allowance, step)?;
+        stored.record.children = Some(StepChildren { job, name, total: part.total });
+        self.workflows.put_with_undo(target.task, stored, undo);
+        self.note_steps(target.task, true);
+        Ok(job)
+    }
+
+    /// Refuses invalid children. An undo task waits for the stop of each child, which no session proves of a survivor.
+    fn check_children(&self, parent: TaskId, tasks: &[JobTask], has_undo: bool) -> Result<(), Refused> {
+        tasks.iter().try_for_each(|task| task.definition.check())?;
+        let has_survivors = tasks.iter().any(|task| !task.definition.options.survive_outage.is_zero());
+        require(!has_survivors || !(has_undo || self.precedes_undo(parent)), RefusalCode::UNDONE_SURVIVOR, 0)
+    }
+
+    /// Ends the step whose children have all ended and stopped.
+    pub(in crate::tasks) fn on_children_ended(&mut self, parent: TaskId, job: JobId, step: &mut Step<'_>) {
+        let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else {
+            return self.go_on_closing(parent, step);
+        };
+        let done = self.jobs.counts(job).map_or(0, |counts| counts.done);
+        self.workflows.edit(parent, &name, |stored| {
+            let total = stored.record.children.as_ref().map_or(0, |children| children.total);
+            stored.record.end(StepOutcome::Joined { failed: total.saturating_sub(done) }, step.time);
+        });
+        self.on_wait_ended(parent, &name, step);
+        self.go_on_closing(parent, step);
+    }
+
+    /// Returns true if the undo task of a step would wait for the stop of this task.
+    pub(in crate::tasks) fn precedes_undo(&self, id: TaskId) -> bool {
+        // Each stop asks this, so it decodes no record.
+        let path = std::iter::successors(Some(id), |task| self.jobs.parent_of(*task));
+        path.take(MAX_TREE_LEVELS).any(|task| self.workflows.has_undos(task))
+    }
+
+    /// Returns an unfinished child of each step for whose end a task sleeps.
+    pub(in crate::tasks) fn awaited_children(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        self.workflows.awaited_by(id).filter_map(|stored| self.jobs.first_unfinished((stored.open_job()?, 1)))
+    }
+
+    /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.
+    pub(in crate::tasks) fn path_to_root(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
+        let parent = |task: &TaskId| {
+            let record = self.records.get(task)?.record();
+            record.options.parent().filter(|_| record.options.is_child()).map(|parent| parent.task)
+        };
+        std::iter::successors(Some(id), parent).take(MAX_TREE_LEVELS)
+    }
+}
+
+/// Returns a task with the parent in these options, and with their tenant and trace unless it has its own.
+fn child(task: &JobTask, inherited: &Options) -> JobTask {
+    let mut child = JobTask::new(task.definition.clone().lifted(), task.summary.clone());
+    let options = &mut child.definition.options;
+    options.parent = inherited.parent;
+    options.tenant = options.tenant.take().or_else(|| inherited.tenant.clone());
+    if options.trace.is_none() {
+        (options.trace, options.trace_state) = (inherited.trace.clone(), inherited.trace_state.clone());
+    }
+    child
+}

@@ -1,0 +1,142 @@
+//! The end of a workflow: its children are cancelled, its steps are undone, and at last its rows are removed (W7, W8).
+//!
+//! A child that is closing counts as stopping in its job. So the undo tasks of a tree run from its leaves to its root.
+//! The followers of a closing task wait, and so do other tasks with its key (W11).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Workflows;
+use super::bounds::MAX_STEP_VALUES;
+use super::records::{Standing, StepRecord, StepUndo};
+use crate::Step;
+use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, JobId, TaskId};
+use crate::version::Version;
+
+impl Tasks {
+    /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
+    pub(in crate::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
+        self.workflows.take_standing(id);
+        if has_result {
+            self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
+        } else if let Some(undone) = self.undo.undone_by(id) {
+            self.note_failed_undo(undone, id);
+        }
+        let has_leftovers = self.jobs.has_leftovers(id);
+        if !self.workflows.has_steps(id) && !has_leftovers && self.jobs.parent_of(id).is_none() {
+            return;
+        }
+        if has_result {
+            while self.workflows.pop_undo(id).is_some() {}
+        }
+        let jobs: Vec<JobId> = self.workflows.open_jobs_of(id).filter(|_| !is_on(Bug::SparesChildren)).collect();
+        for &job in &jobs {
+            self.jobs.stop_owned(job);
+        }
+        let is_undone = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
+        if is_undone || has_leftovers || !jobs.is_empty() {
+            self.workflows.set_standing(id, Standing::Closing);
+        }
+    }
+
+    /// Submits the next undo task of a closing task, or lets its closing end. Does nothing while it waits for something.
+    pub(in crate::tasks) fn go_on_closing(&mut self, id: TaskId, step: &mut Step<'_>) {
+        if !self.workflows.is_closing(id) || self.stopping.has(id) || self.undo.task_of(id).is_some() {
+            return;
+        }
+        let has_jobs = self.workflows.open_jobs_of(id).next().is_some() || self.jobs.has_leftovers(id);
+        let has_children = has_jobs && !is_on(Bug::UndoesBesideChildren);
+        // The undo records of the last attempt are younger than all steps.
+        if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
+            return;
+        }
+        self.end_closing(id);
+        self.follow_undo(id, step);
+    }
+
+    /// Frees the record, the followers and the key of a task whose closing is over.
+    fn end_closing(&mut self, id: TaskId) {
+        self.workflows.take_standing(id);
+        self.follow_member(id);
+        self.free_record_and_followers(id, self.expiry_of(id).expect("a closing task has ended"));
+        self.permits.reserve_key(id, false);
+        if !self.is_repeatable(id) {
+            self.permits.forget(id);
+        }
+    }
+
+    /// Returns true if a task is an undo task, or a descendant of one.
+    pub(in crate::tasks) fn is_undoing(&self, id: TaskId) -> bool {
+        self.path_to_root(id).any(|task| self.undo.undone_by(task).is_some())
+    }
+
+    /// Returns the longest `keep` time of a closing task and its ancestors, or zero for another task.
+    pub(in crate::tasks) fn keep_of_closing(&self, id: TaskId) -> Duration {
+        let path = self.path_to_root(id).take_while(|_| self.workflows.is_closing(id));
+        path.filter_map(|task| Some(self.records.get(&task)?.record().spec().keep)).max().unwrap_or_default()
+    }
+
+    /// Submits the undo task of the last step that has one. Returns false if there is none.
+    fn undo_step(&mut self, id: TaskId, step: &mut Step<'_>) -> bool {
+        let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
+        let mut undo = Arc::unwrap_or_clone(by);
+        // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
+        undo.options.undoes_step = true;
+        undo.options.is_patient = self.version >= Version::V9;
+        let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
+        self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
+        true
+    }
+
+    /// Records that an undo task has ended without a result, if it belongs to a step of this task.
+    fn note_failed_undo(&mut self, id: TaskId, by: TaskId) {
+        let undone = self.workflows.steps_after(id, "").find(|stored| stored.record.undone_by == Some(by)).cloned();
+        if let Some(stored) = undone {
+            self.workflows.edit(id, &stored.record.name, |stored| stored.record.has_failed_undo = true);
+        }
+    }
+
+    /// Removes a limited number of the steps and queued signals of removed tasks.
+    pub fn discard_steps(&mut self) {
+        let mut bytes = 0;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(&task) = self.workflows.discarded.get_min().filter(|_| bytes < MAX_STEP_VALUES) else { break };
+            let first = self.workflows.steps_after(task, "").next().cloned();
+            if let Some(stored) = first {
+                self.discard_step(task, &stored.record);
+                bytes += stored.record.outcome_bytes();
+            } else {
+                bytes += self.workflows.inbox.discard_one(task).expect("it has rows while it is listed");
+            }
+            if !self.workflows.has_rows(task) {
+                self.workflows.discarded.remove(&task);
+            }
+        }
+    }
+
+    /// Removes a step, and begins to remove its children.
+    pub(super) fn discard_step(&mut self, task: TaskId, record: &StepRecord) {
+        self.workflows.remove(&(task, Arc::from(record.name.as_str())));
+        if let Some(children) = &record.children {
+            self.jobs.remove_owned(children.job, task);
+        }
+    }
+}
+
+impl Workflows {
+    /// Changes the step whose [`StepRecord::failed_undo`] is this task, if there is one.
+    pub(super) fn edit_failed_undo(&mut self, by: TaskId, change: impl FnOnce(&mut StepRecord)) {
+        if let Some((task, name)) = self.failed_undos.get(&by).cloned() {
+            self.edit(task, &name, |stored| change(&mut stored.record));
+        }
+    }
+
+    pub(super) fn pop_undo(&mut self, task: TaskId) -> Option<StepUndo> {
+        let key =
+            if is_on(Bug::UndoesStepsForwards) { self.undos_of(task).next() } else { self.undos_of(task).next_back() }?;
+        self.undos.remove(&key)
+    }
+}

@@ -1,0 +1,154 @@
+//! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children (W17).
+//!
+//! The log decides when the wait begins, and in the entry that gives a source a **candidate**. A plain wait for a
+//! signal has one source: the queue with its own name.
+//!
+//! # Invariants
+//!
+//! * An open wait has no candidate, unless it is due or its task has ended.
+//! * A signal wins once. A source that loses stays as it is.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::bounds::MAX_SOURCES;
+use super::records::StoredStep;
+use super::steps::check_name;
+use super::{StepKind, StepOutcome, StepRecord, Workflows};
+use crate::answer::require;
+use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::{RefusalCode, Refused, Step, TaskStage};
+
+/// An event that can end a wait.
+struct Candidate {
+    source: String,
+    time: ClusterTime,
+    /// Its number in the queue, unless it is a step.
+    number: Option<u64>,
+    /// Its value, if it is a signal.
+    value: Option<Bytes>,
+}
+
+impl Tasks {
+    /// Ends the waits that a new candidate of this source wins.
+    pub(super) fn offer(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
+        for wait in self.workflows.listeners_of(task, source) {
+            let Some(first) = self.workflows.candidate(task, source) else { break };
+            // Timers fire in their order, so a sleep that fires before a due wait has ended first.
+            let is_sleep = self.workflows.step(task, source).is_some_and(|it| it.record.kind == StepKind::Sleep);
+            let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
+            let is_open = is_in_time && !self.stage(task).is_none_or(TaskStage::is_final);
+            let mut wait = Arc::unwrap_or_clone(wait);
+            if is_open && self.workflows.award(task, &mut wait.record, first, step.time).is_ok() {
+                let name = wait.record.name.clone();
+                self.workflows.put(task, wait);
+                self.wake(task, &name, step);
+            }
+        }
+    }
+
+    /// Returns true if a wait would take a signal with this name.
+    pub(super) fn has_taker(&self, task: TaskId, name: &str, now: ClusterTime) -> bool {
+        self.workflows.listeners_of(task, name).iter().any(|wait| !self.is_due(wait, now))
+    }
+}
+
+impl Workflows {
+    /// Ends a wait that begins, if it has a candidate. The caller stores the wait.
+    pub(super) fn decide(&mut self, task: TaskId, wait: &mut StepRecord, now: ClusterTime) -> Result<(), Refused> {
+        let own = self.queued_candidate(task, &wait.name).filter(|_| wait.of.is_empty());
+        let all = wait.of.iter().filter_map(|source| self.candidate(task, source)).chain(own);
+        all.min_by_key(Candidate::rank).map_or(Ok(()), |first| self.award(task, wait, first, now))
+    }
+
+    /// Ends a wait with this candidate. If its value does not fit, no row changes.
+    fn award(
+        &mut self,
+        task: TaskId,
+        wait: &mut StepRecord,
+        first: Candidate,
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
+        wait.end(StepOutcome::Value(first.value.clone().unwrap_or_default()), now);
+        self.check_step(task, wait)?;
+        self.use_up(task, &first, &wait.name);
+        for source in wait.of.iter().filter(|source| is_on(Bug::LoserTakesSignal) && **source != first.source) {
+            self.candidate(task, source).into_iter().for_each(|loser| self.use_up(task, &loser, &wait.name));
+        }
+        wait.queued_as = first.number;
+        wait.winner = (!wait.of.is_empty()).then_some(first.source);
+        Ok(())
+    }
+
+    /// Keeps a signal from winning again.
+    fn use_up(&mut self, task: TaskId, candidate: &Candidate, wait: &str) {
+        match candidate.number {
+            _ if candidate.value.is_none() || is_on(Bug::TakesSignalTwice) => {}
+            Some(number) => self.inbox.take(task, number),
+            None => self.edit(task, &candidate.source, |signal| signal.record.taken_by = Some(wait.to_owned())),
+        }
+    }
+
+    /// Returns the first candidate of a source.
+    fn candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+        let both = [self.step_candidate(task, source), self.queued_candidate(task, source)];
+        both.into_iter().flatten().min_by_key(Candidate::rank)
+    }
+
+    fn step_candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+        let record = &self.step(task, source)?.record;
+        let value = if record.is_ended_source() { None } else { Some(record.untaken_signal()?.clone()) };
+        Some(Candidate { source: source.to_owned(), time: record.ended?, number: None, value })
+    }
+
+    fn queued_candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+        let (number, signal) = self.inbox.oldest(task, source)?;
+        Some(Candidate {
+            source: source.to_owned(),
+            time: signal.arrived,
+            number: Some(number),
+            value: signal.value.clone(),
+        })
+    }
+
+    /// Returns the open waits with this source, in the order of their numbers.
+    fn listeners_of(&self, task: TaskId, source: &str) -> Vec<Arc<StoredStep>> {
+        let key = (task, Arc::from(source));
+        let races = self.listeners.range((key.clone(), Arc::default())..).take_while(|(found, _)| *found == key);
+        let is_plain = |it: &StoredStep| it.record.kind == StepKind::Signal && it.record.of.is_empty();
+        let plain = self.steps.get(&key).filter(|it| is_plain(it) && it.timer().is_some());
+        let mut waits: Vec<_> = races.filter_map(|(_, name)| self.step(task, name)).chain(plain).cloned().collect();
+        waits.order_by_key(|wait| wait.record.number);
+        waits
+    }
+
+    /// Returns the name of the plain signal that only this wait has read.
+    pub(super) fn signal_taken_by(&self, task: TaskId, wait: &StepRecord) -> Option<String> {
+        let signal = &self.step(task, wait.winner.as_ref()?)?.record;
+        (signal.began.is_none() && signal.taken_by.as_ref() == Some(&wait.name)).then(|| signal.name.clone())
+    }
+
+    /// Returns true if a step is a wait that has ended with a signal.
+    pub(super) fn has_signal(&self, task: TaskId, wait: &StepRecord) -> bool {
+        let winner = wait.winner.as_ref().and_then(|name| self.step(task, name));
+        let has_value = wait.began.is_some() && matches!(wait.outcome, Some(StepOutcome::Value(_)));
+        wait.kind == StepKind::Signal && has_value && !winner.is_some_and(|it| it.record.is_ended_source())
+    }
+}
+
+impl Candidate {
+    fn rank(&self) -> (ClusterTime, Option<u64>) {
+        (self.time, self.number)
+    }
+}
+
+/// Refuses sources that the wait with this name cannot have.
+pub(super) fn check_sources(wait: &str, of: &[String]) -> Result<(), Refused> {
+    let is_valid =
+        |(place, name): (usize, &String)| name != wait && check_name(name).is_ok() && !of[..place].contains(name);
+    require((1..=MAX_SOURCES).contains(&of.len()) && of.iter().enumerate().all(is_valid), RefusalCode::STEP_SOURCES, 0)
+}

@@ -1,0 +1,231 @@
+//! Queued signals: many with one name, which waits take in order, each once (W18).
+//!
+//! They are no steps, so no attempt reads a backlog, and a restart leaves them alone.
+//!
+//! # Invariants
+//!
+//! * A taken signal stays without its value, so that its repetition is recognised.
+//! * A row gets the next number of its task when it arrives, and again when it is taken. Its first number stays free.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{KEPT_SIGNAL_IDS, MAX_QUEUED_SIGNALS, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES};
+use super::steps::{Target, check_name};
+use crate::answer::require;
+use crate::digest::Tag;
+use crate::table::{Row, Table};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::{RefusalCode, Refused, Step};
+
+/// The queues of all tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Inbox {
+    pub(super) rows: Table<QueuedSignal>,
+    /// The numbers of the untaken signals, by their names.
+    queued: OrdSet<(TaskId, Arc<str>, u64)>,
+    taken: OrdSet<(TaskId, u64)>,
+    /// The names and ids of all rows.
+    ids: OrdSet<(TaskId, Arc<str>, Arc<str>)>,
+    loads: OrdMap<TaskId, Load>,
+}
+
+/// A signal in a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct QueuedSignal {
+    name: Arc<str>,
+    id: Arc<str>,
+    pub(super) arrived: ClusterTime,
+    /// `None` if a wait has taken it.
+    pub(super) value: Option<Bytes>,
+    /// Its number before a wait took it.
+    queued_as: Option<u64>,
+}
+
+/// The numbers of the signals of one task, and the size of their values in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Load {
+    queued: usize,
+    taken: usize,
+    bytes: usize,
+}
+
+impl Tasks {
+    /// Queues a signal, unless it is a repetition. An open wait takes it at once.
+    pub(super) fn send(
+        &mut self,
+        target: Target<'_>,
+        id: &str,
+        value: &Bytes,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let Target { task, name, .. } = target;
+        let signal = QueuedSignal {
+            name: name.into(),
+            id: id.into(),
+            arrived: step.time,
+            value: Some(value.clone()),
+            queued_as: None,
+        };
+        signal.check()?;
+        if self.stage(task).is_some() && self.workflows.inbox.knows(task, &signal) {
+            return Ok(());
+        }
+        self.check_may_receive(task)?;
+        if self.has_taker(task, name, step.time) {
+            self.workflows.check_values(task, value.len())?;
+        } else {
+            let Load { queued, bytes, .. } = self.workflows.inbox.load(task);
+            let fits = queued < MAX_QUEUED_SIGNALS && bytes + value.len() <= MAX_STEP_VALUES;
+            require(fits, RefusalCode::MANY_SIGNALS, 0)?;
+        }
+        target.check_room(signal.size())?;
+        self.workflows.inbox.push(task, signal);
+        self.offer(task, name, step);
+        Ok(())
+    }
+}
+
+impl Inbox {
+    pub(super) fn has(&self, task: TaskId) -> bool {
+        self.loads.contains_key(&task)
+    }
+
+    /// Returns the number of the untaken signals of a task.
+    pub(super) fn queued(&self, task: TaskId) -> u32 {
+        self.load(task).queued as u32
+    }
+
+    /// Returns the size of the rows of a task, in bytes. Their names and ids are not included.
+    pub(super) fn bytes_of(&self, task: TaskId) -> usize {
+        let Load { queued, taken, bytes } = self.load(task);
+        (queued + taken) * SIGNAL_BYTES + bytes
+    }
+
+    /// Returns the oldest untaken signal with this name, and its number.
+    pub(super) fn oldest(&self, task: TaskId, name: &str) -> Option<(u64, &QueuedSignal)> {
+        let (owner, found, number) = self.queued.get_next(&(task, name.into(), 0))?;
+        (*owner == task && **found == *name).then(|| (*number, &self.rows[&(task, *number)]))
+    }
+
+    /// Takes a signal out of its queue, and remembers its id.
+    pub(super) fn take(&mut self, task: TaskId, number: u64) {
+        let next = self.next_number(task);
+        let signal = self.remove(task, number);
+        self.insert(task, next, QueuedSignal { value: None, queued_as: Some(number), ..signal });
+        if self.load(task).taken > KEPT_SIGNAL_IDS {
+            let &(_, oldest) = self.taken.get_next(&(task, 0)).expect("the load agrees with the index");
+            self.remove(task, oldest);
+        }
+    }
+
+    /// Gives a new task the rows of an earlier one. The `returned` signals get their numbers and values back.
+    pub(super) fn copy(&mut self, from: TaskId, to: TaskId, mut returned: BTreeMap<u64, Bytes>) {
+        for number in Vec::from_iter(self.numbers(from)) {
+            let signal = self.rows[&(from, number)].clone();
+            match signal.queued_as.and_then(|first| returned.remove_entry(&first)) {
+                Some((first, value)) => {
+                    self.insert(to, first, QueuedSignal { value: Some(value), queued_as: None, ..signal })
+                }
+                None => self.insert(to, number, signal),
+            }
+        }
+    }
+
+    /// Removes one row of a task, and returns its size in bytes.
+    pub(super) fn discard_one(&mut self, task: TaskId) -> Option<usize> {
+        let number = self.numbers(task).next()?;
+        Some(self.remove(task, number).size())
+    }
+
+    /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
+    pub(super) fn restore(&mut self, task: TaskId, number: u64, signal: QueuedSignal) -> bool {
+        let is_new = !self.rows.contains_key(&(task, number)) && !self.knows(task, &signal);
+        let can_return = signal.queued_as.is_none_or(|first| first < number && !self.rows.contains_key(&(task, first)));
+        let is_sound = is_new && can_return && number < u64::MAX / 2 && signal.check().is_ok();
+        if is_sound {
+            self.insert(task, number, signal);
+        }
+        is_sound
+    }
+
+    fn load(&self, task: TaskId) -> Load {
+        self.loads.get(&task).copied().unwrap_or_default()
+    }
+
+    fn knows(&self, task: TaskId, signal: &QueuedSignal) -> bool {
+        self.ids.contains(&(task, signal.name.clone(), signal.id.clone()))
+    }
+
+    fn numbers(&self, task: TaskId) -> impl DoubleEndedIterator<Item = u64> {
+        self.rows.range((task, 0)..=(task, u64::MAX)).map(|((_, number), _)| *number)
+    }
+
+    fn push(&mut self, task: TaskId, signal: QueuedSignal) {
+        self.insert(task, self.next_number(task), signal);
+    }
+
+    fn next_number(&self, task: TaskId) -> u64 {
+        self.numbers(task).next_back().unwrap_or(0) + 1
+    }
+
+    fn insert(&mut self, task: TaskId, number: u64, signal: QueuedSignal) {
+        let load = self.loads.entry(task).or_default();
+        if let Some(value) = &signal.value {
+            (load.queued, load.bytes) = (load.queued + 1, load.bytes + value.len());
+            self.queued.insert((task, signal.name.clone(), number));
+        } else {
+            load.taken += 1;
+            self.taken.insert((task, number));
+        }
+        self.ids.insert((task, signal.name.clone(), signal.id.clone()));
+        self.rows.insert(&(task, number), signal);
+    }
+
+    fn remove(&mut self, task: TaskId, number: u64) -> QueuedSignal {
+        let signal = self.rows.remove(&(task, number)).expect("the caller has found it");
+        let load = &mut self.loads[&task];
+        if let Some(value) = &signal.value {
+            (load.queued, load.bytes) = (load.queued - 1, load.bytes - value.len());
+            self.queued.remove(&(task, signal.name.clone(), number));
+        } else {
+            load.taken -= 1;
+            self.taken.remove(&(task, number));
+        }
+        if *load == Load::default() {
+            self.loads.remove(&task);
+        }
+        self.ids.remove(&(task, signal.name.clone(), signal.id.clone()));
+        signal
+    }
+}
+
+impl QueuedSignal {
+    fn check(&self) -> Result<(), Refused> {
+        check_name(&self.name)?;
+        require((1..=MAX_STEP_NAME).contains(&self.id.len()), RefusalCode::STEP_NAME, 0)?;
+        let bytes = self.value.as_ref().map_or(0, Bytes::len);
+        require(bytes <= MAX_STEP_VALUE, RefusalCode::LARGE_STEP, bytes as u64)
+    }
+
+    fn size(&self) -> usize {
+        SIGNAL_BYTES + self.name.len() + self.id.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+impl Row for QueuedSignal {
+    type Key = (TaskId, u64);
+    const TAG: Tag = Tag::QueuedSignal;
+
+    fn weight(&self, _: &Self::Key) -> u64 {
+        self.size() as u64
+    }
+}
+
+/// Memory of a signal and its indexes in addition to its texts, in bytes.
+const SIGNAL_BYTES: usize = 320;

@@ -1,0 +1,371 @@
+//! Workflows: ordinary tasks that store named steps.
+//!
+//! Each attempt runs its handler from the top, and finished steps return their stored values. A wait ends the attempt,
+//! and the task **sleeps** until the log has decided the wait. A task that has ended is **closing** until its children
+//! have stopped and its steps are undone.
+//!
+//! This file has the tables and their indexes.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `records`, `requests`, `queries` | the rows, what clients send, and the answers |
+//! | `steps`, `tries` | the values and errors of code, and its retries |
+//! | `waits`, `inbox`, `first` | sleeps and signals, queued signals, and races |
+//! | `children` | the jobs of steps |
+//! | `suspensions`, `restarts` | the end of an attempt whose task goes on |
+//! | `unread`, `remedies` | the ways out of a pause |
+//! | `closing`, `replays` | the end of a task, and the steps that a new task takes over |
+//! | `child_keys`, `retired_keys`, `serial_runs` | the keys of children, of undone work and of schedules |
+//!
+//! # Invariants
+//!
+//! * The outcome of a step never changes, and only the live attempt stores one (W1 in `docs/internals/rules.md`).
+//!   The exceptions are `restarts`, `unread` and `remedies`.
+//! * A sleeping task is in no queue of the master, and has no permits (W4).
+//! * The record of a closing task stays. The rows of a removed task are removed in portions.
+//! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.
+
+pub(crate) mod bounds;
+mod child_keys;
+mod children;
+mod closing;
+mod first;
+mod inbox;
+mod queries;
+mod records;
+mod remedies;
+mod replays;
+mod requests;
+mod restarts;
+mod retired_keys;
+mod serial_runs;
+mod steps;
+mod suspensions;
+mod tries;
+mod unread;
+mod waits;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+pub use self::child_keys::ChildKey;
+use self::child_keys::Lines;
+use self::inbox::Inbox;
+pub use self::queries::{PausedTasks, StepPage};
+pub(crate) use self::records::WorkflowItem;
+use self::records::{STEP_BYTES, Standing, StepKey, StepUndo, StoredStep};
+pub use self::records::{StepChildren, StepKind, StepOutcome, StepRecord, key_hash};
+pub use self::replays::Resumed;
+pub use self::requests::{NewChildren, Remedy, Restart, StepAction, StepPause, StepQuery, Suspension};
+use super::plans::Moment;
+use crate::digest::{Tag, fingerprint};
+use crate::image::Item;
+use crate::table::Table;
+use crate::tasks::{Delivery, TaskStage, Tasks};
+use crate::types::{JobId, TaskId};
+
+/// The steps of all tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Workflows {
+    steps: Table<Arc<StoredStep>>,
+    /// The undo tasks that have not begun, by the numbers of their steps.
+    undos: Table<StepUndo>,
+    standings: Table<Standing>,
+    inbox: Inbox,
+    sizes: OrdMap<TaskId, Size>,
+    /// The waits that are not decided, by the time at which they end.
+    timers: OrdSet<(Moment, StepKey)>,
+    /// The names of the open races, by each of their sources.
+    listeners: OrdSet<(StepKey, Arc<str>)>,
+    /// The names of the steps whose jobs have not ended.
+    open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
+    /// The steps whose undo has failed, by [`StepRecord::failed_undo`].
+    failed_undos: OrdMap<TaskId, StepKey>,
+    paused: OrdSet<TaskId>,
+    /// The number of tasks that sleep.
+    asleep: u64,
+    /// The number of attempts that were suspended since the cluster was created.
+    suspensions: u64,
+    /// The tasks that have steps or queued signals, and no record.
+    discarded: OrdSet<TaskId>,
+    lines: Lines,
+}
+
+/// The number of the steps of one task, and the size of their outcomes in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Size {
+    steps: u32,
+    /// The number of those steps that have children.
+    with_children: u32,
+    bytes: usize,
+}
+
+impl Workflows {
+    /// Returns the size of all rows, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
+        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + self.inbox.rows.bytes() + keys
+    }
+
+    /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        let suspensions = if self.suspensions == 0 { 0 } else { fingerprint(Tag::Suspensions, &self.suspensions) };
+        [
+            self.steps.digest(),
+            self.undos.digest(),
+            self.standings.digest(),
+            self.inbox.rows.digest(),
+            self.lines.rounds.digest(),
+            self.lines.retired.rows.digest(),
+        ]
+        .into_iter()
+        .fold(suspensions, u64::wrapping_add)
+    }
+
+    /// Returns the records of a snapshot image. They come after the stopping attempts, and before the jobs.
+    pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
+        let steps = self.steps.into_rows().map(|((task, _), step)| WorkflowItem::Step(task, step));
+        let undos = self.undos.into_rows().map(|((task, _), undo)| WorkflowItem::Undo(task, undo));
+        let standings = self.standings.into_rows().map(|(task, standing)| WorkflowItem::Standing(task, standing));
+        let suspensions = (self.suspensions > 0).then_some(WorkflowItem::Suspensions(self.suspensions));
+        let retired = self.lines.retired.rows.into_rows().map(|(key, row)| WorkflowItem::RetiredKey(key, row));
+        let rounds =
+            self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
+        let signals =
+            self.inbox.rows.into_rows().map(|((task, number), signal)| WorkflowItem::Signal(task, number, signal));
+        steps
+            .chain(undos)
+            .chain(standings)
+            .chain(suspensions)
+            .chain(retired)
+            .chain(rounds)
+            .chain(signals)
+            .map(Item::Workflow)
+    }
+
+    pub(in crate::tasks) fn is_asleep(&self, task: TaskId) -> bool {
+        self.standings.get(&task).is_some_and(Standing::is_asleep)
+    }
+
+    pub(in crate::tasks) fn is_closing(&self, task: TaskId) -> bool {
+        self.standings.get(&task) == Some(&Standing::Closing)
+    }
+
+    /// Returns true if only this task or its replay can make up for the failed undo of a step.
+    pub(in crate::tasks) fn is_failed_undo(&self, task: TaskId) -> bool {
+        self.failed_undos.contains_key(&task)
+    }
+
+    /// Returns true if the undo task of a step of this task has ended without a result.
+    pub(in crate::tasks) fn has_failed_undo(&self, task: TaskId) -> bool {
+        self.steps_after(task, "").any(|stored| stored.record.has_failed_undo)
+    }
+
+    /// Returns true if a task sleeps, pauses or is closing.
+    pub(in crate::tasks) fn has_standing(&self, task: TaskId) -> bool {
+        self.standings.contains_key(&task)
+    }
+
+    pub(in crate::tasks) fn has_undos(&self, task: TaskId) -> bool {
+        self.has_steps(task) && self.undos_of(task).next().is_some()
+    }
+
+    /// Returns the task of each undo task with this guarantee.
+    pub(in crate::tasks) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
+        self.undos.iter().filter(move |(_, undo)| undo.by.spec.delivery == delivery).map(|((task, _), _)| *task)
+    }
+
+    /// Ends the pause of a task that has got a new attempt.
+    pub(in crate::tasks) fn on_grant(&mut self, task: TaskId) {
+        self.take_standing(task);
+    }
+
+    /// Notes that the record of a task was removed.
+    pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
+        if self.has_rows(task) {
+            self.discarded.insert(task);
+        }
+    }
+
+    /// Returns the size of the steps and the queued signals of a task, in bytes. Their names are not included.
+    pub(in crate::tasks) fn bytes_of(&self, task: TaskId) -> usize {
+        let Size { steps, bytes, .. } = self.size(task);
+        steps as usize * STEP_BYTES + bytes + self.inbox.bytes_of(task)
+    }
+
+    pub(in crate::tasks) fn has_steps(&self, task: TaskId) -> bool {
+        self.sizes.contains_key(&task)
+    }
+
+    pub(in crate::tasks) fn has_children(&self, task: TaskId) -> bool {
+        self.size(task).with_children > 0
+    }
+
+    /// Returns the jobs that have the children of a task's steps. A replay shares them with its original.
+    pub(in crate::tasks) fn jobs_of(&self, task: TaskId) -> impl Iterator<Item = JobId> {
+        self.steps_after(task, "").filter_map(|stored| Some(stored.record.children.as_ref()?.job))
+    }
+
+    fn has_rows(&self, task: TaskId) -> bool {
+        self.has_steps(task) || self.inbox.has(task)
+    }
+
+    /// Returns true if a step of a task has or had an undo task.
+    fn has_undoable_steps(&self, task: TaskId) -> bool {
+        self.steps_after(task, "").any(|stored| stored.record.has_undo)
+    }
+
+    fn size(&self, task: TaskId) -> Size {
+        self.sizes.get(&task).copied().unwrap_or_default()
+    }
+
+    fn step(&self, task: TaskId, name: &str) -> Option<&Arc<StoredStep>> {
+        self.steps.get(&(task, Arc::from(name)))
+    }
+
+    /// Returns the names of the steps that end the sleep of a task.
+    fn awaited_names(&self, task: TaskId) -> &[Arc<str>] {
+        self.standings.get(&task).map_or(&[], Standing::awaited)
+    }
+
+    /// Returns those steps.
+    fn awaited_by(&self, task: TaskId) -> impl Iterator<Item = &Arc<StoredStep>> {
+        self.awaited_names(task).iter().filter_map(move |name| self.step(task, name))
+    }
+
+    fn pause_of(&self, task: TaskId) -> Option<&StepPause> {
+        self.standings.get(&task)?.pause().map(|(_, pause)| pause)
+    }
+
+    /// Returns the steps of a task whose names follow this one.
+    fn steps_after(&self, task: TaskId, name: &str) -> impl Iterator<Item = &Arc<StoredStep>> + use<'_> {
+        let later = self.steps.range::<_, StepKey>((Bound::Excluded((task, Arc::from(name))), Bound::Unbounded));
+        later.take_while(move |(key, _)| key.0 == task).map(|(_, step)| step)
+    }
+
+    fn undos_of(&self, task: TaskId) -> impl DoubleEndedIterator<Item = (TaskId, u32)> {
+        self.undos.range((task, 0)..=(task, u32::MAX)).map(|(key, _)| *key)
+    }
+
+    fn open_jobs_of(&self, task: TaskId) -> impl Iterator<Item = JobId> {
+        self.open_jobs.range((task, JobId(0))..=(task, JobId(u64::MAX))).map(|((_, job), _)| *job)
+    }
+
+    /// Adds a step, or replaces the one with its name.
+    fn put(&mut self, task: TaskId, step: StoredStep) {
+        let key = (task, Arc::from(step.record.name.as_str()));
+        self.remove(&key);
+        let size = self.sizes.entry(task).or_default();
+        (size.steps, size.bytes) = (size.steps + 1, size.bytes + step.record.outcome_bytes());
+        size.with_children += u32::from(step.has_children());
+        self.timers.extend(step.timer().map(|moment| (moment, key.clone())));
+        self.listeners.extend(step.open_sources().map(|source| ((task, source), key.1.clone())));
+        self.open_jobs.extend(step.open_job().map(|job| ((task, job), key.1.clone())));
+        self.failed_undos.extend(step.record.failed_undo().map(|by| (by, key.clone())));
+        self.steps.insert(&key, Arc::new(step));
+    }
+
+    fn remove(&mut self, key: &StepKey) {
+        let Some(step) = self.steps.remove(key) else { return };
+        match self.size(key.0) {
+            Size { steps: 1, .. } => self.sizes.remove(&key.0),
+            Size { steps, with_children, bytes } => {
+                let with_children = with_children - u32::from(step.has_children());
+                let bytes = bytes - step.record.outcome_bytes();
+                self.sizes.insert(key.0, Size { steps: steps - 1, with_children, bytes })
+            }
+        };
+        if let Some(moment) = step.timer() {
+            self.timers.remove(&(moment, key.clone()));
+        }
+        for source in step.open_sources() {
+            self.listeners.remove(&((key.0, source), key.1.clone()));
+        }
+        if let Some(by) = step.record.failed_undo() {
+            self.failed_undos.remove(&by);
+        }
+        if let Some(job) = step.open_job() {
+            self.open_jobs.remove(&(key.0, job));
+        }
+    }
+
+    /// Changes a step that exists.
+    fn edit(&mut self, task: TaskId, name: &str, change: impl FnOnce(&mut StoredStep)) {
+        let mut step = StoredStep::clone(self.step(task, name).expect("the caller has found it"));
+        change(&mut step);
+        self.put(task, step);
+    }
+
+    fn set_standing(&mut self, task: TaskId, standing: Standing) {
+        if standing.pause().is_some() {
+            self.paused.insert(task);
+        }
+        self.asleep += u64::from(standing.is_asleep());
+        self.standings.insert(&task, standing);
+    }
+
+    fn take_standing(&mut self, task: TaskId) -> Option<Standing> {
+        // A removal copies a path of the map even if the key is missing.
+        self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
+        self.paused.remove(&task);
+        self.standings.remove(&task)
+    }
+}
+
+impl Tasks {
+    /// Adds a row from a snapshot image. Returns false if it is invalid, a duplicate or in the wrong order.
+    pub(in crate::tasks) fn restore_workflow(&mut self, item: WorkflowItem) -> bool {
+        match item {
+            WorkflowItem::Step(task, step) => {
+                let is_new = self.workflows.step(task, &step.record.name).is_none();
+                let is_sound =
+                    is_new && task <= self.records.last_id() && self.workflows.check_step(task, &step.record).is_ok();
+                if is_sound {
+                    self.workflows.put(task, Arc::unwrap_or_clone(step));
+                    self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
+                }
+                is_sound
+            }
+            WorkflowItem::Signal(task, number, signal) => {
+                let is_sound = task <= self.records.last_id() && self.workflows.inbox.restore(task, number, signal);
+                self.workflows.discarded.extend((is_sound && self.stage(task).is_none()).then_some(task));
+                is_sound
+            }
+            WorkflowItem::Undo(task, undo) => {
+                let number = self.workflows.step(task, &undo.step).map(|step| step.record.number);
+                let number = number.filter(|_| self.stage(task).is_some() && super::undo::check(&undo.by).is_ok());
+                number.is_some_and(|number| self.workflows.undos.insert(&(task, number), undo).is_none())
+            }
+            WorkflowItem::Standing(task, standing) => self.restore_standing(task, standing),
+            WorkflowItem::RetiredKey(key, retired) => self.workflows.lines.retired.put(key, retired),
+            WorkflowItem::Round(line, place, round) => {
+                line <= self.records.last_id() && self.put_round(line, place, round)
+            }
+            WorkflowItem::Suspensions(count) => {
+                let is_first = std::mem::replace(&mut self.workflows.suspensions, count) == 0;
+                is_first && count <= self.records.counts().attempts
+            }
+        }
+    }
+
+    fn restore_standing(&mut self, task: TaskId, standing: Standing) -> bool {
+        let is_sound = !self.workflows.has_standing(task)
+            && match &standing {
+                Standing::Asleep(_) | Standing::AsleepAny(_) => {
+                    let is_open =
+                        |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
+                    let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
+                    waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
+                }
+                Standing::Paused { .. } | Standing::Halted { .. } => self.stage(task) == Some(TaskStage::Pending),
+                Standing::Closing => self.stage(task).is_some_and(TaskStage::is_final),
+            };
+        if is_sound {
+            self.workflows.set_standing(task, standing);
+            self.settle(task);
+        }
+        is_sound
+    }
+}

@@ -1,0 +1,135 @@
+//! Answers to queries about steps, and about the tasks that pause.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::bounds::MAX_INLINE_CHILD;
+use super::records::{Standing, StoredStep};
+use super::{StepOutcome, StepPause, StepQuery, StepRecord};
+use crate::bounds::{MAX_PAGE, Quota, fitting_page};
+use crate::tasks::Tasks;
+use crate::tasks::views::survey::VISITED_MAX;
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{Capacity, Refused, Resource, State, TaskDetails};
+
+/// Some steps of a task, in the order of their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepPage {
+    /// The steps.
+    pub steps: Vec<StepRecord>,
+    /// True if further steps follow the last one.
+    pub has_more: bool,
+}
+
+/// The tasks of one kind that [pause](super::Suspension::Pause).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PausedTasks {
+    /// The kind.
+    pub kind: String,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The oldest of them.
+    pub example: TaskId,
+    /// Its obstacle.
+    pub pause: StepPause,
+}
+
+impl State {
+    /// Returns the size of all steps, and the room that the other data of tasks leaves them.
+    #[doc(hidden)]
+    pub fn capacity_for_steps(&self) -> Capacity {
+        let steps = self.tasks.workflows.bytes();
+        let limit = Quota(self.quota.with_results()).for_backlog();
+        Resource::Steps.at(steps, limit.saturating_sub(self.tasks.bytes() - steps))
+    }
+}
+
+impl Tasks {
+    pub(crate) fn query_steps(&self, query: &StepQuery) -> Result<StepPage, Refused> {
+        query.check()?;
+        self.stage(query.task).ok_or(Refused::NotFound)?;
+        if let Some(name) = &query.only {
+            let found =
+                self.workflows.step(query.task, name).map(|stored| self.view_of_step(stored, query.with_values));
+            return Ok(StepPage { steps: found.into_iter().collect(), has_more: false });
+        }
+        let all = self.workflows.steps_after(query.task, &query.after);
+        let views = all.map(|stored| self.view_of_step(stored, query.with_values));
+        let steps: Vec<StepRecord> = fitting_page(views, StepRecord::size).collect();
+        let has_more =
+            steps.last().is_some_and(|last| self.workflows.steps_after(query.task, &last.name).next().is_some());
+        Ok(StepPage { steps, has_more })
+    }
+
+    pub(super) fn view_of_step(&self, stored: &StoredStep, with_value: bool) -> StepRecord {
+        let mut record = StepRecord {
+            until: stored.until.and_then(|until| self.plans.cluster_time(until)),
+            counts: stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job)),
+            is_resting: stored.is_resting(),
+            ..stored.record.clone()
+        };
+        if with_value && record.outcome.is_some() && self.version >= Version::V9 {
+            let single = record.children.as_ref().filter(|children| children.total == 1);
+            record.only_child = single.and_then(|it| self.first_member(it.job, MAX_INLINE_CHILD)).map(Box::new);
+        }
+        record.error_detail.take_if(|_| !with_value);
+        if let Some(StepOutcome::Value(value)) = &mut record.outcome {
+            record.value_bytes = value.len() as u64;
+            if !with_value {
+                value.clear();
+            }
+        }
+        record
+    }
+
+    /// Adds the facts about the steps of a task.
+    pub(in crate::tasks) fn add_step_details(&self, details: &mut TaskDetails) {
+        details.steps = self.count_steps(details.task);
+        details.queued_signals = self.workflows.inbox.queued(details.task);
+        let mut awaited = self.workflows.awaited_by(details.task);
+        details.awaited_step = awaited.next().map(|stored| Box::new(self.view_of_step(stored, false)));
+        details.also_awaited = awaited.take(ALSO_AWAITED_MAX).map(|stored| stored.record.name.clone()).collect();
+        details.is_closing = self.workflows.is_closing(details.task);
+        details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
+        details.needs_resume = matches!(self.workflows.standings.get(&details.task), Some(Standing::Halted { .. }));
+    }
+
+    pub(crate) fn count_steps(&self, task: TaskId) -> u32 {
+        self.workflows.size(task).steps
+    }
+
+    /// Returns the number of tasks that sleep.
+    pub(crate) fn asleep(&self) -> u64 {
+        self.workflows.asleep
+    }
+
+    /// Returns the number of attempts that were suspended since the cluster was created.
+    pub(crate) fn suspensions(&self) -> u64 {
+        self.workflows.suspensions
+    }
+
+    /// Returns the tasks that pause, for the kinds that begin with the prefix. Also returns true if some were left out.
+    pub(crate) fn paused_tasks(&self, prefix: &str) -> (Vec<PausedTasks>, bool) {
+        let mut by_kind = BTreeMap::new();
+        for &example in self.workflows.paused.iter().take(VISITED_MAX) {
+            if let Some((kind, pause)) = self.workflows.standings[&example].pause()
+                && kind.starts_with(prefix)
+            {
+                let first = || PausedTasks { kind: kind.to_owned(), tasks: 0, example, pause: pause.clone() };
+                by_kind.entry(kind).or_insert_with(first).tasks += 1;
+            }
+        }
+        let is_cut = self.workflows.paused.len() > VISITED_MAX || by_kind.len() > KINDS_MAX;
+        (by_kind.into_values().take(KINDS_MAX).collect(), is_cut)
+    }
+}
+
+/// The number of names in [`TaskDetails::also_awaited`].
+const ALSO_AWAITED_MAX: usize = 16;
+
+/// The number of kinds with pauses in one answer. Each can take 5 KiB.
+const KINDS_MAX: usize = MAX_PAGE / 16;

@@ -1,0 +1,328 @@
+//! The record of a step, and the other stored rows of workflows.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::StepPause;
+use super::child_keys::Place;
+use super::inbox::QueuedSignal;
+use super::retired_keys::RetiredKey;
+use crate::bounds::PLAN_BYTES;
+use crate::digest::Tag;
+use crate::numbered::{Numbered as _, numbered};
+use crate::table::Row;
+use crate::tasks::features::plans::Moment;
+use crate::tasks::features::undo;
+use crate::types::{ClusterTime, JobId, TaskId};
+use crate::{JobCounts, MemberView, TaskDefinition};
+
+numbered! {
+    /// One step of a task.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct StepRecord {
+        /// Its name, which no other step of the task has.
+        pub name: String,
+        /// Its kind.
+        pub kind: StepKind,
+        /// Its position among the steps of the task, counted from 1.
+        pub number: u32,
+    } and {
+        /// Its outcome, if it has ended.
+        1, V8 => pub outcome: Option<StepOutcome>,
+        /// The time at which it began. `None` if a client has sent its signal or skipped it, and no attempt has come to it.
+        2, V8 => pub began: Option<ClusterTime>,
+        /// The time at which it ended.
+        3, V8 => pub ended: Option<ClusterTime>,
+        /// The last attempt that has changed it. Zero if there is none, as in a step that a replay has taken over.
+        4, V8 => pub attempt: u32,
+        /// Its children.
+        5, V8 => pub children: Option<StepChildren>,
+        /// True if it has an undo task.
+        6, V8 => pub has_undo: bool,
+        /// That undo task, once it is submitted.
+        7, V8 => pub undone_by: Option<TaskId>,
+        /// The time at which its wait ends at the latest. Only in answers. It moves if a date is corrected.
+        8, V8 => pub until: Option<ClusterTime>,
+        /// The size of its value in bytes, also if the answer leaves the value out. Only in answers.
+        9, V8 => pub value_bytes: u64,
+        /// The numbers of its children. Only in answers.
+        10, V8 => pub counts: Option<JobCounts>,
+        /// True if its undo task has ended without a result, until a replay of it is done.
+        11, V8 => pub has_failed_undo: bool,
+        /// The newest replay of its undo task.
+        12, V8 => pub undo_replay: Option<TaskId>,
+        /// The text from which a worker makes the same error again. Only in answers with values.
+        13, V9 => pub error_detail: Option<String>,
+        /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
+        14, V9 => pub blamed_by: Option<u32>,
+        /// If a client named it first: the number of all steps when an attempt came to it, and its turn among such steps.
+        15, V9 => pub reached_after: Option<(u32, u32)>,
+        /// The signals and steps for the [first](super::StepAction::First) of which it waits.
+        16, V9 => pub of: Vec<String>,
+        /// The one of them that has ended it.
+        17, V9 => pub winner: Option<String>,
+        /// The wait that this signal has won.
+        18, V9 => pub taken_by: Option<String>,
+        /// The last attempt that could not read its signal, while no step was built on that.
+        19, V9 => pub unread_by: Option<u32>,
+        /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
+        20, V9 => pub tries: u32,
+        /// The error of the last of them.
+        21, V9 => pub last_error: Option<String>,
+        /// The [`key_hash`] of each key that its effects have set or removed.
+        22, V9 => pub written: Vec<u64>,
+        /// True if its next try must wait. Only in answers.
+        23, V9 => pub is_resting: bool,
+        /// Its child, if it has ended and has one small child. Only in answers with values.
+        24, V9 => pub only_child: Option<Box<MemberView>>,
+        /// True if an operator has drained the worker. Only in answers to the operations of an attempt.
+        25, V9 => pub is_draining: bool,
+        /// The number that its signal had in the queue, if it has taken one from there.
+        26, V9 => pub queued_as: Option<u64>,
+    }
+}
+
+/// The kind of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StepKind {
+    /// Code of the handler. It ends with a value or an error.
+    Run,
+    /// A wait for a time. It ends as [`StepOutcome::Elapsed`].
+    Sleep,
+    /// A wait for a value from a client. It ends with that value, or as [`StepOutcome::Elapsed`].
+    Signal,
+    /// A wait for children. It ends as [`StepOutcome::Joined`].
+    Children,
+}
+
+/// The way in which a step has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StepOutcome {
+    /// Its code has returned this value, or a client has sent it.
+    Value(Bytes),
+    /// Its code has failed for good, with this message.
+    Error(String),
+    /// Its time has come.
+    Elapsed,
+    /// All its children have ended and stopped. Their job has their outcomes.
+    Joined {
+        /// The number of those without a result.
+        failed: u64,
+    },
+}
+
+/// The job with the children of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepChildren {
+    /// Its id.
+    pub job: JobId,
+    /// Its name. It begins with the kind of the parent.
+    pub name: String,
+    /// The number of its members when all are submitted.
+    pub total: u64,
+}
+
+/// A task, and the name of one of its steps.
+pub(super) type StepKey = (TaskId, Arc<str>);
+
+/// A step as the state stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredStep {
+    pub(super) record: StepRecord,
+    /// The end of its wait, or of its rest after a failed try.
+    pub(super) until: Option<Moment>,
+}
+
+/// The task that undoes a step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StepUndo {
+    pub(super) step: Arc<str>,
+    pub(super) by: Arc<TaskDefinition>,
+}
+
+/// The condition of a task that has no live attempt because of its steps.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Standing {
+    /// It is pending until the step with this name is ready.
+    Asleep(Arc<str>),
+    /// It is pending, because its last attempt could not go on. Its kind spares a survey the decoding of its record.
+    Paused { kind: Arc<str>, pause: Arc<StepPause> },
+    /// It has ended, but its children or its undo tasks have not.
+    Closing,
+    /// It is pending until one of these steps is ready.
+    AsleepAny(Arc<[Arc<str>]>),
+    /// It pauses until a client sends a remedy.
+    Halted { kind: Arc<str>, pause: Arc<StepPause> },
+}
+
+/// A record of a snapshot image. All steps come first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum WorkflowItem {
+    Step(TaskId, Arc<StoredStep>),
+    Undo(TaskId, StepUndo),
+    Standing(TaskId, Standing),
+    Suspensions(u64),
+    Round(TaskId, Place, u32),
+    /// These come before the rounds.
+    RetiredKey(Place, RetiredKey),
+    Signal(TaskId, u64, QueuedSignal),
+}
+
+impl StepRecord {
+    /// Returns the newest replay of its undo task, or else that task, while the undo counts as failed.
+    #[must_use]
+    pub fn failed_undo(&self) -> Option<TaskId> {
+        self.undo_replay.or(self.undone_by).filter(|_| self.has_failed_undo)
+    }
+
+    /// Returns the size of its value or its error, in bytes.
+    pub(crate) fn outcome_bytes(&self) -> usize {
+        match &self.outcome {
+            Some(StepOutcome::Value(value)) => value.len(),
+            Some(StepOutcome::Error(message)) => message.len() + self.error_detail.as_ref().map_or(0, String::len),
+            Some(StepOutcome::Elapsed | StepOutcome::Joined { .. }) | None => 0,
+        }
+    }
+
+    /// Returns an upper bound of its size in memory and in an answer, in bytes.
+    #[doc(hidden)]
+    pub fn size(&self) -> usize {
+        let job = self.children.as_ref().map_or(0, |children| children.name.len());
+        // The winner is one of the sources, and the taker has this step as a source. So a decision adds only its value.
+        let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
+        let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
+        let child = if self.only_child.is_some() { self.fields_size() } else { 0 };
+        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child
+    }
+
+    /// Returns its value, if it is a signal to which no attempt has come, and which no wait has taken.
+    pub(super) fn untaken_signal(&self) -> Option<&Bytes> {
+        let Some(StepOutcome::Value(value)) = &self.outcome else { return None };
+        (self.began.is_none() && self.taken_by.is_none()).then_some(value)
+    }
+
+    /// Returns true if it is a sleep or has children, and has begun and ended.
+    pub(super) fn is_ended_source(&self) -> bool {
+        matches!(self.kind, StepKind::Sleep | StepKind::Children) && self.began.is_some() && self.outcome.is_some()
+    }
+
+    /// Returns an open step of this kind in its place, with its undo task.
+    pub(super) fn blank(&self, kind: StepKind) -> Self {
+        let Self { has_undo, attempt, reached_after, .. } = *self;
+        Self { has_undo, attempt, reached_after, ..Self::new(self.name.clone(), kind, self.number) }
+    }
+
+    /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
+    pub(super) fn position(&self) -> (u32, Option<u32>) {
+        self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
+    }
+
+    pub(super) fn end(&mut self, outcome: StepOutcome, now: ClusterTime) {
+        (self.outcome, self.ended) = (Some(outcome), Some(now));
+    }
+}
+
+impl StoredStep {
+    pub(super) fn has_children(&self) -> bool {
+        self.record.children.as_ref().is_some_and(|children| children.total > 0)
+    }
+
+    /// Returns true if an attempt can go on at this step: it has ended, or its next try may begin.
+    pub(super) fn is_ready(&self) -> bool {
+        self.record.outcome.is_some() || (self.record.tries > 0 && self.until.is_none())
+    }
+
+    pub(super) fn is_resting(&self) -> bool {
+        self.record.kind == StepKind::Run && self.timer().is_some()
+    }
+
+    /// Returns the sources of its wait, unless the step has ended.
+    pub(super) fn open_sources(&self) -> impl Iterator<Item = Arc<str>> {
+        self.record.of.iter().filter(|_| self.record.outcome.is_none()).map(|name| name.as_str().into())
+    }
+
+    /// Returns the end of its wait, unless the step has ended.
+    pub(super) fn timer(&self) -> Option<Moment> {
+        self.until.filter(|_| self.record.outcome.is_none())
+    }
+
+    /// Returns the job of its children, unless the step has ended.
+    pub(super) fn open_job(&self) -> Option<JobId> {
+        self.record.children.as_ref().filter(|_| self.record.outcome.is_none()).map(|children| children.job)
+    }
+}
+
+impl Standing {
+    /// Returns the names of the steps that end its sleep. There are none unless it sleeps.
+    pub(super) fn awaited(&self) -> &[Arc<str>] {
+        match self {
+            Self::Asleep(name) => std::slice::from_ref(name),
+            Self::AsleepAny(names) => names,
+            Self::Paused { .. } | Self::Halted { .. } | Self::Closing => &[],
+        }
+    }
+
+    pub(super) fn is_asleep(&self) -> bool {
+        !self.awaited().is_empty()
+    }
+
+    /// Returns the kind of the task and its obstacle, if it pauses.
+    pub(super) fn pause(&self) -> Option<(&str, &StepPause)> {
+        match self {
+            Self::Paused { kind, pause } | Self::Halted { kind, pause } => Some((kind, pause)),
+            Self::Asleep(_) | Self::AsleepAny(_) | Self::Closing => None,
+        }
+    }
+}
+
+impl Row for Arc<StoredStep> {
+    type Key = StepKey;
+    const TAG: Tag = Tag::Step;
+
+    fn weight(&self, _: &StepKey) -> u64 {
+        self.record.size() as u64
+    }
+}
+
+impl Row for StepUndo {
+    type Key = (TaskId, u32);
+    const TAG: Tag = Tag::StepUndo;
+
+    fn weight(&self, _: &Self::Key) -> u64 {
+        undo::weight(&self.by) + self.step.len() as u64
+    }
+}
+
+impl Row for Standing {
+    type Key = TaskId;
+    const TAG: Tag = Tag::WorkflowStanding;
+
+    fn weight(&self, _: &TaskId) -> u64 {
+        let texts = match self {
+            Self::Asleep(name) => name.len(),
+            Self::AsleepAny(names) => names.iter().map(|name| SOURCE_BYTES + name.len()).sum(),
+            Self::Paused { kind, pause } | Self::Halted { kind, pause } => {
+                kind.len() + pause.step.len() + pause.why.len()
+            }
+            Self::Closing => 0,
+        };
+        PLAN_BYTES + texts as u64
+    }
+}
+
+/// Returns the hash of a key in [`StepRecord::written`]. It is FNV-1a, which a worker in any language can compute.
+#[must_use]
+pub fn key_hash(key: &str) -> u64 {
+    key.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// Memory of an awaited name in addition to its text, in bytes.
+const SOURCE_BYTES: usize = 96;
+
+/// Memory of a step and its indexes in addition to its texts, in bytes.
+pub(super) const STEP_BYTES: usize = 576;

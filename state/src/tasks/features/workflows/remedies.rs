@@ -1,0 +1,126 @@
+//! Remedies: the ways in which a client ends the pause of a task (W22).
+//!
+//! A paused task has no attempt, so no handler sees its steps or its input change. A refused remedy changes nothing.
+
+use bytes::Bytes;
+
+use super::records::StoredStep;
+use super::steps::Target;
+use super::{Remedy, Restart, StepKind, StepOutcome, Workflows};
+use crate::answer::require;
+use crate::bounds::{Quota, check_size};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::wire::MAX_VALUE;
+use crate::{Answer, ClusterChange, Pauses, Refusal, RefusalCode, Refused, State, Step};
+
+impl State {
+    /// Executes a client's remedy.
+    pub(crate) fn remedy(
+        &mut self,
+        task: TaskId,
+        remedy: &Remedy,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        self.tasks.stage(task).ok_or(Refused::NotFound)?;
+        require(self.tasks.workflows.pause_of(task).is_some(), RefusalCode::NOT_PAUSED, 0)?;
+        let pauses = &Pauses::default();
+        let target =
+            Target { task, name: "", allowance: self.allowance_for_steps(Quota(self.quota.with_results()), pauses) };
+        let (tasks, step) = (&mut self.tasks, &mut Step { time: self.time, revision: &mut self.revision, changes });
+        match remedy {
+            Remedy::Retry => {}
+            Remedy::Value { step: name, value } => tasks.set_value(Target { name, ..target }, value, step.time)?,
+            Remedy::Rerun { step: name } => tasks.reopen_step(task, name)?,
+            Remedy::Input(input) => {
+                tasks.check_input(target, input)?;
+                tasks.records.edit(task, |record| record.set_input(input.clone()));
+            }
+            Remedy::Restart(input) => {
+                let input = input.clone().unwrap_or_else(|| tasks.records[&task].record().spec().payload.clone());
+                tasks.check_input(target, &input)?;
+                tasks.begin_round(task, &Restart::new(input), tasks.has_begun(task));
+            }
+            // The next `Expire` fails the task (D10).
+            Remedy::Finish(_) if tasks.plans.is_overdue(task, step.time) => return Err(Refused::Ended),
+            Remedy::Finish(output) => {
+                check_size(output.len(), MAX_VALUE).and(target.check_room(output.len()))?;
+                tasks.end_with_result(task, output.clone(), step);
+                return Ok(Answer::Ok);
+            }
+        }
+        tasks.end_pause(task, step);
+        Ok(Answer::Ok)
+    }
+}
+
+impl Tasks {
+    /// Lets a paused task run at once, or as soon as its last attempt is undone.
+    pub(super) fn end_pause(&mut self, id: TaskId, step: &mut Step<'_>) {
+        self.workflows.take_standing(id);
+        let not_before = self.records[&id].record().not_before();
+        if not_before == ClusterTime::NEVER {
+            self.undo.set_next_attempt(id, step.time);
+        } else if not_before > step.time {
+            step.changes.extend(self.resume_at(id, step.time));
+        }
+    }
+
+    fn set_value(&mut self, target: Target<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
+        let stored = match self.workflows.step(target.task, target.name) {
+            Some(wait) if self.workflows.has_signal(target.task, &wait.record) => StoredStep::clone(wait),
+            _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit())? },
+        };
+        self.workflows.overwrite(target, stored, value, now)?;
+        self.note_steps(target.task, true);
+        Ok(())
+    }
+
+    /// Forgets the outcome of a step, with its children or its signal.
+    fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
+        let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit)?;
+        if let Some(children) = &stored.record.children {
+            self.jobs.remove_owned(children.job, task);
+        }
+        for name in self.workflows.signal_taken_by(task, &stored.record).as_deref().into_iter().chain([name]) {
+            self.workflows
+                .edit(task, name, |it| *it = StoredStep { record: it.record.blank(it.record.kind), until: None });
+        }
+        Ok(())
+    }
+
+    fn check_input(&self, target: Target<'_>, input: &Bytes) -> Result<(), Refused> {
+        check_size(input.len(), MAX_VALUE)?;
+        let record = self.records[&target.task].record();
+        record.check_new_input(input)?;
+        target.check_room(input.len().saturating_sub(record.spec().payload.len()))
+    }
+}
+
+impl Workflows {
+    /// Stores a step with this value, whatever its outcome was. The plain signal that it has taken gets the value, too.
+    pub(super) fn overwrite(
+        &mut self,
+        target: Target<'_>,
+        mut stored: StoredStep,
+        value: &Bytes,
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
+        let (task, record) = (target.task, &mut stored.record);
+        let growth = value.len().saturating_sub(record.outcome_bytes());
+        record.began.get_or_insert(now);
+        (record.error_detail, record.blamed_by, record.unread_by) = (None, None, None);
+        record.end(StepOutcome::Value(value.clone()), now);
+        self.admit(Target { name: &record.name, ..target }, record)?;
+        if let Some(signal) = self.signal_taken_by(task, record) {
+            self.check_values(task, 2 * growth)?;
+            self.edit(task, &signal, |signal| signal.record.end(StepOutcome::Value(value.clone()), now));
+        }
+        self.put(task, stored);
+        Ok(())
+    }
+}
+
+fn unfit() -> Refused {
+    Refusal::new(RefusalCode::UNFIT_REMEDY).into()
+}

@@ -1,0 +1,130 @@
+//! The steps that a replay, or the retry of a job's member, takes over from the task that it repeats (W9).
+//!
+//! A replay must take the branches that its original has taken. So it keeps an error or a timeout if the task went on
+//! to another step, unless the last attempt has blamed that step for its failure.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::records::StoredStep;
+use super::serial_runs::schedule_of_run;
+use super::{StepChildren, StepKind, StepOutcome, StepRecord};
+use crate::answer::require;
+use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
+use crate::tasks::{Record, Tasks};
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
+
+/// The first task of a line of replays. The keys of their steps are made from it, so they stay the same.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Resumed {
+    /// Its id.
+    pub task: TaskId,
+    /// Its once key.
+    pub once_key: Option<String>,
+}
+
+impl Resumed {
+    /// Returns the first task of the line of this one.
+    pub(super) fn of(record: &Record) -> Self {
+        let own = || Self { task: record.id(), once_key: record.spec().once_key.clone() };
+        record.options.resumes().map_or_else(own, Self::clone)
+    }
+}
+
+impl Tasks {
+    /// Refuses a replay that cannot begin at the step that it names.
+    pub(in crate::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
+        require(!self.workflows.has_undoable_steps(dead), RefusalCode::REPLAYED_UNDONE, dead.0)?;
+        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.began.is_some());
+        require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
+    }
+
+    /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
+    pub(in crate::tasks) fn inherit_steps(&mut self, dead: TaskId, id: TaskId, options: Options) -> Options {
+        self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
+        let original = self.records[&dead].record().options();
+        let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
+        let Options { undoes_step, is_patient, .. } = original;
+        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step, is_patient, ..options })
+    }
+
+    /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
+    pub(crate) fn bytes_to_inherit(&self, specs: &[TaskSpec]) -> usize {
+        let has_rows = !self.workflows.steps.is_empty() || !self.workflows.inbox.rows.is_empty();
+        let specs = specs.iter().take_while(|_| has_rows).filter(|spec| self.is_fresh(spec));
+        specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
+    }
+
+    /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
+    /// that task is done, or if steps of it are undone.
+    fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
+        let first_step = options.from_step.take();
+        let record = self.records[&from].record();
+        let is_undone = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
+        let stage = record.state().stage();
+        if is_undone || !stage.is_final() || stage == TaskStage::Done {
+            return Options { has_steps: false, resumes: None, key_round: 0, ..options };
+        }
+        let (first, Options { key_round, restarts, .. }) = (Resumed::of(&record), record.options.unpack());
+        let steps = self.kept_steps(&record, first_step.as_deref());
+        let has_steps = !steps.is_empty() || restarts > 0;
+        for (number, StoredStep { record, until }) in (1..).zip(steps) {
+            if let Some(children) = &record.children {
+                self.jobs.pass_on(children.job, to);
+            }
+            let record =
+                StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, unread_by: None, ..record };
+            self.workflows.put(to, StoredStep { record, until });
+        }
+        self.pass_queue(from, to);
+        Options { has_steps, resumes: Some(Box::new(first)), key_round, restarts, ..options }
+    }
+
+    /// Gives a replay the queue of its original, with the signals of the waits that it has not taken over.
+    fn pass_queue(&mut self, from: TaskId, to: TaskId) {
+        let steps = self.workflows.steps_after(from, "").map(|stored| &stored.record);
+        let repeated = steps.filter(|step| self.workflows.step(to, &step.name).is_none());
+        let returned = repeated
+            .filter_map(|wait| match &wait.outcome {
+                Some(StepOutcome::Value(value)) => Some((wait.queued_as?, value.clone())),
+                _ => None,
+            })
+            .collect();
+        self.workflows.inbox.copy(from, to, returned);
+    }
+
+    /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.
+    fn kept_steps(&self, dead: &Record, first_step: Option<&str>) -> Vec<StoredStep> {
+        let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
+        steps.order_by_key(|stored| stored.record.position());
+        let last = steps.iter().rfind(|stored| stored.record.began.is_some()).map(|stored| stored.record.number);
+        if let Some(first) = steps.iter().position(|stored| Some(stored.record.name.as_str()) == first_step) {
+            // A signal stays if no attempt has come to it.
+            let later = steps.split_off(first);
+            steps.extend(later.into_iter().filter(|stored| stored.record.began.is_none()));
+        }
+        let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
+        let is_decision = |step: &StepRecord| {
+            // A step without an attempt was taken over, so an earlier task went on from it.
+            let is_built_on = Some(step.number) != last || step.attempt == 0;
+            keeps_decisions && is_built_on && step.blamed_by != Some(dead.attempts)
+        };
+        steps.retain(|StoredStep { record: step, .. }| match (&step.outcome, &step.children) {
+            (None, _) => false,
+            (Some(StepOutcome::Value(_)), _) => true,
+            (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
+                let is_whole = || *failed == 0 || (is_decision(step) && !self.jobs.is_cut_short(*job));
+                self.jobs.owner(*job) == Some(dead.id()) && is_whole()
+            }
+            _ => step.kind == StepKind::Sleep || is_decision(step),
+        });
+        let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
+        let lacks_taker = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
+        steps.retain(|stored| stored.record.began.is_some() || !lacks_taker(&stored.record));
+        steps
+    }
+}

@@ -1,0 +1,421 @@
+//! Operations on steps, queries about them, and the outcome of an attempt that cannot go on yet.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
+use crate::bounds::{MAX_TEXT, check_size, cut};
+use crate::numbered::Numbered as _;
+use crate::tasks::definition::check_headers;
+use crate::types::{Fence, TaskId};
+use crate::version::Version;
+use crate::wire::MAX_VALUE;
+#[cfg(doc)]
+use crate::{Answer, RefusalCode, StepRecord, bounds::STEP_PAUSE};
+use crate::{JobTask, Refused, TaskDefinition, TaskEffect, When, check_result};
+
+/// A change of one step. Answered with [`Answer::Step`], which has the stored [`StepRecord`].
+///
+/// Each can be repeated: it leaves a step as it is that has this fact already. One with a fence is refused with
+/// [`Refused::NotHeld`] unless that is the fence of the live attempt. One that meets a step of another kind is refused
+/// with [`RefusalCode::STEP_KIND`], and one without room with [`Refused::Quota`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum StepAction {
+    /// Records the task that undoes the step, before its code runs.
+    Undo {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The undo task.
+        by: Box<TaskDefinition>,
+    },
+    /// Stores the value that the code of the step has returned, and applies its effects.
+    Store {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The value.
+        value: Bytes,
+        /// The effects. If one is refused, nothing changes.
+        effects: Vec<TaskEffect>,
+        /// The time for which the code has run.
+        took: Duration,
+    },
+    /// Stores that the code of the step has failed for good.
+    Fail {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The error. It is cut to 4 KiB.
+        message: String,
+        /// The time for which the code has run.
+        took: Duration,
+    },
+    /// Begins a sleep.
+    Sleep {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// Its end.
+        until: When,
+    },
+    /// Begins the wait for a signal.
+    AwaitSignal {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The time at which it ends without one.
+        until: When,
+    },
+    /// Submits children. With the last one, the wait for all of them begins.
+    Children {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The children.
+        part: Box<NewChildren>,
+    },
+    /// Sends a signal with this value, also before the task waits for it.
+    Signal(Bytes),
+    /// Ends a sleep, also before it has begun, or lets a wait for a signal time out.
+    Skip,
+    /// Does the same as [`Self::Fail`], and stores [`StepRecord::error_detail`].
+    FailWithDetail {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The error. It is cut to 4 KiB.
+        message: String,
+        /// The detail, at most 16 KiB.
+        detail: String,
+        /// The time for which the code has run.
+        took: Duration,
+    },
+    /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned its
+    /// stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
+    Blame {
+        /// The fence of the attempt.
+        fence: Fence,
+    },
+    /// Begins the wait for the first of several signals, sleeps and steps with children. It has the kind of a signal.
+    First {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// Their names.
+        of: Vec<String>,
+        /// The time at which it ends without a winner.
+        until: When,
+    },
+    /// Queues one of many signals with this name. Answered with [`Answer::Ok`].
+    Send {
+        /// The text by which a repetition is recognised, of 1 to 128 bytes.
+        id: String,
+        /// The value.
+        value: Bytes,
+    },
+    /// Stores that the code of the step has failed, and runs again after a rest.
+    Retry {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The number of the failed try, counted from 1. Only the next one counts.
+        tries: u32,
+        /// The error. It is cut to one line of a history.
+        message: String,
+        /// The duration of the rest.
+        pause: Duration,
+    },
+}
+
+/// A part of the children of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NewChildren {
+    /// The number of all children of the step.
+    pub total: u64,
+    /// The number of the first one in this part, counted from 1.
+    pub first: u64,
+    /// Their tasks, with the rules of the members of a job. Those that exist are compared by kind and input.
+    pub tasks: Vec<JobTask>,
+    /// The task that undoes the step. Only that of the first request counts.
+    pub undo: Option<TaskDefinition>,
+}
+
+/// A query about the steps of one task, in the order of their names. Answered with [`Answer::Steps`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepQuery {
+    /// The task.
+    pub task: TaskId,
+    /// Only names after this one.
+    pub after: String,
+    /// Only the step with this name.
+    pub only: Option<String>,
+    /// False if the values shall be left empty.
+    pub with_values: bool,
+}
+
+/// The reason why an attempt has ended although its task goes on. It uses no retry, and undoes no step.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Suspension {
+    /// The next attempt begins when the step with this name has ended, or has rested after a failed try.
+    Wait(String),
+    /// The next attempt begins within [`STEP_PAUSE`]. Until then, the task is shown as a problem.
+    Pause(StepPause),
+    /// The same as [`Self::Wait`], for the first of these steps.
+    Any(Vec<String>),
+    /// A pause that waits for a [`Remedy`], because each further attempt would repeat a side effect.
+    Hold(StepPause),
+    /// The task begins anew, without its steps.
+    Restart(Box<Restart>),
+}
+
+/// The beginning of the next round of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Restart {
+    /// The input.
+    pub input: Bytes,
+    /// The headers that replace all present ones.
+    pub headers: Option<BTreeMap<String, String>>,
+    /// The effects of the round that ends. If one is refused, the task pauses instead.
+    pub effects: Vec<TaskEffect>,
+}
+
+/// A way to end the pause of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Remedy {
+    /// Runs the task again as it is.
+    Retry,
+    /// Sets the value of a step with code, or replaces the signal of a wait.
+    Value {
+        /// The name of the step.
+        step: String,
+        /// The value.
+        value: Bytes,
+    },
+    /// Forgets the outcome of a step, so that it runs or waits again. It keeps its key and its undo task.
+    Rerun {
+        /// The name of the step.
+        step: String,
+    },
+    /// Replaces the input, and keeps the steps.
+    Input(Bytes),
+    /// Lets the task begin anew, with this input or its present one. Nothing is undone.
+    Restart(Option<Bytes>),
+    /// Ends the task with this result. Nothing is undone.
+    Finish(Bytes),
+}
+
+/// An obstacle that an operator must remove: a stored value that the code cannot read, or a full cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StepPause {
+    /// The name of the step. It is empty if the obstacle belongs to no step.
+    pub step: String,
+    /// The obstacle, in words.
+    pub why: String,
+}
+
+impl StepAction {
+    /// Returns the first cluster version that has this action.
+    pub(crate) fn since(&self) -> Version {
+        let own = match self {
+            Self::FailWithDetail { .. }
+            | Self::Blame { .. }
+            | Self::First { .. }
+            | Self::Send { .. }
+            | Self::Retry { .. } => Version::V9,
+            _ => Version::V8,
+        };
+        self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        60 + match self {
+            Self::Undo { by, .. } => by.size(),
+            Self::Store { value, effects, .. } => value.len() + effects.iter().map(TaskEffect::size).sum::<usize>(),
+            Self::Fail { message, .. } | Self::Retry { message, .. } => message.len(),
+            Self::FailWithDetail { message, detail, .. } => message.len() + detail.len(),
+            Self::Children { part, .. } => {
+                part.tasks.iter().map(JobTask::size).chain(part.undo.iter().map(TaskDefinition::size)).sum()
+            }
+            Self::Signal(value) => value.len(),
+            Self::Send { id, value } => id.len() + value.len(),
+            Self::First { of, .. } => size_of_texts(of),
+            Self::Sleep { .. } | Self::AwaitSignal { .. } | Self::Skip | Self::Blame { .. } => 0,
+        }
+    }
+
+    /// Returns the tasks that it may submit.
+    pub fn tasks(&self) -> Vec<&TaskDefinition> {
+        match self {
+            Self::Undo { by, .. } => vec![by],
+            Self::Children { part, .. } => part.tasks.iter().map(|task| &task.definition).chain(&part.undo).collect(),
+            Self::Store { .. }
+            | Self::Fail { .. }
+            | Self::FailWithDetail { .. }
+            | Self::Blame { .. }
+            | Self::Sleep { .. }
+            | Self::AwaitSignal { .. }
+            | Self::Signal(_)
+            | Self::First { .. }
+            | Self::Send { .. }
+            | Self::Retry { .. }
+            | Self::Skip => Vec::new(),
+        }
+    }
+
+    /// Returns the changes of keys and counters that are stored with the step.
+    pub fn effects(&self) -> &[TaskEffect] {
+        if let Self::Store { effects, .. } = self { effects } else { &[] }
+    }
+}
+
+impl NewChildren {
+    /// Returns a part without an undo task.
+    #[must_use]
+    pub fn new(total: u64, first: u64, tasks: Vec<JobTask>) -> Self {
+        Self { total, first, tasks, undo: None }
+    }
+}
+
+impl StepQuery {
+    /// Returns the query for the first page, with values.
+    #[must_use]
+    pub fn new(task: TaskId) -> Self {
+        Self { task, after: String::new(), only: None, with_values: true }
+    }
+
+    /// Refuses a query that is too large.
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        check_size(self.after.len().max(self.only.as_ref().map_or(0, String::len)), MAX_STEP_NAME)
+    }
+}
+
+impl Suspension {
+    /// Returns the wait for the first of these steps, in the oldest variant that holds them.
+    #[must_use]
+    pub fn any(names: Vec<String>) -> Self {
+        <[String; 1]>::try_from(names).map_or_else(Self::Any, |[name]| Self::Wait(name))
+    }
+
+    /// Returns a pause with as much of these texts as the state keeps.
+    #[must_use]
+    pub fn pause(step: &str, why: &str) -> Self {
+        Self::Pause(StepPause::new(step, why))
+    }
+
+    /// Does the same for a pause that waits for a remedy.
+    #[must_use]
+    pub fn hold(step: &str, why: &str) -> Self {
+        Self::Hold(StepPause::new(step, why))
+    }
+
+    /// Returns the first cluster version that has this suspension.
+    #[must_use]
+    pub fn since(&self) -> Version {
+        match self {
+            Self::Wait(_) | Self::Pause(_) => Version::V8,
+            Self::Any(_) | Self::Hold(_) | Self::Restart(_) => Version::V9,
+        }
+    }
+
+    /// Returns the nearest suspension that version 8 has.
+    #[must_use]
+    pub fn lowered(self) -> Self {
+        match self {
+            Self::Wait(_) | Self::Pause(_) => self,
+            Self::Any(names) => Self::Wait(names.into_iter().next().unwrap_or_default()),
+            Self::Hold(pause) => Self::Pause(pause),
+            Self::Restart(_) => Self::pause("", "a restart needs cluster version 9; upgrade all nodes"),
+        }
+    }
+
+    /// Returns the same with texts that the state keeps. A restart that can never be recorded becomes a pause.
+    #[must_use]
+    pub fn bounded(&self) -> Self {
+        match self {
+            Self::Wait(name) => Self::Wait(cut(name, MAX_STEP_NAME).into()),
+            Self::Pause(StepPause { step, why }) => Self::pause(step, why),
+            Self::Any(names) => Self::Any(
+                names.iter().take(MAX_TASK_STEPS as usize).map(|name| cut(name, MAX_STEP_NAME).into()).collect(),
+            ),
+            Self::Hold(StepPause { step, why }) => Self::hold(step, why),
+            Self::Restart(restart) => restart.check().map_or_else(Self::Pause, |()| self.clone()),
+        }
+    }
+
+    /// Returns the size of its content, in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Wait(name) => name.len(),
+            Self::Any(names) => size_of_texts(names),
+            Self::Pause(pause) | Self::Hold(pause) => pause.step.len() + pause.why.len(),
+            Self::Restart(restart) => restart.size(),
+        }
+    }
+
+    /// Returns the failure of a task that cannot be suspended. The state stores the text, so it never changes.
+    pub(in crate::tasks) fn failure(&self) -> &str {
+        match self {
+            Self::Wait(_) | Self::Any(_) => "the task cannot wait: it runs at most once, or the cluster is too old",
+            Self::Restart(_) => "the task cannot restart: it runs at most once, or the cluster is too old",
+            Self::Pause(pause) | Self::Hold(pause) => &pause.why,
+        }
+    }
+}
+
+impl StepPause {
+    fn new(step: &str, why: &str) -> Self {
+        Self { step: cut(step, MAX_STEP_NAME).into(), why: cut(why, MAX_TEXT).into() }
+    }
+
+    /// Returns the pause after a result that was refused. The state stores the text, so it never changes.
+    pub(in crate::tasks) fn at_result(why: &str) -> Self {
+        Self::new("", &format!("{why}; remove the cause, or end the task with `tenure task resume --result`"))
+    }
+
+    /// Does the same for a restart.
+    pub(super) fn at_restart(why: &str) -> Self {
+        Self::new("", &format!("it cannot restart: {why}; remove the cause, or use `tenure task resume --restart`"))
+    }
+}
+
+impl Restart {
+    /// Returns a restart that keeps the headers, and has no effects.
+    #[must_use]
+    pub fn new(input: Bytes) -> Self {
+        Self { input, headers: None, effects: Vec::new() }
+    }
+
+    /// Refuses a restart that no cluster would record.
+    fn check(&self) -> Result<(), StepPause> {
+        if self.input.len() > MAX_VALUE {
+            let why = format!("the input has {} bytes, more than the limit of {MAX_VALUE}", self.input.len());
+            return Err(StepPause::at_restart(&why));
+        }
+        check_result(&self.input, &self.effects).map_err(|why| StepPause::at_restart(&why))?;
+        self.headers.iter().try_for_each(check_headers).map_err(|_| StepPause::at_restart("its headers exceed a limit"))
+    }
+
+    fn size(&self) -> usize {
+        let headers = self.headers.iter().flatten().flat_map(|(name, value)| [name, value]);
+        self.input.len() + size_of_texts(headers) + self.effects.iter().map(TaskEffect::size).sum::<usize>()
+    }
+}
+
+impl Remedy {
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        30 + match self {
+            Self::Retry | Self::Restart(None) => 0,
+            Self::Value { step, value } => step.len() + value.len(),
+            Self::Rerun { step } => step.len(),
+            Self::Input(bytes) | Self::Restart(Some(bytes)) | Self::Finish(bytes) => bytes.len(),
+        }
+    }
+}
+
+/// Returns an upper bound of the encoded size of these texts, in bytes.
+fn size_of_texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
+    texts.into_iter().map(|text| 5 + text.len()).sum()
+}

@@ -1,0 +1,134 @@
+//! The once keys under which work was undone (W14).
+//!
+//! A once key is free when its record has expired, but other systems remember the keys of the steps for much longer.
+//! They would ignore a new charge with the key of a refunded one. So the state remembers the
+//! [line](super::child_keys) of such a key, and the next task with the key joins that line. It gets the keys of all work
+//! that stands, and new keys for all work that was undone.
+//!
+//! # Invariants
+//!
+//! * A key stays retired while its line has a record, and for [`RETIRED_KEY_KEEP`] after the last one has expired.
+//! * The rounds of its line stay as long as the key.
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::Resumed;
+use super::bounds::RETIRED_KEY_KEEP;
+use super::child_keys::{Place, place_of};
+use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::compat::{replayed_task, schedule_of};
+use crate::digest::Tag;
+use crate::mutants::{Bug, is_on};
+use crate::table::{Row, Table};
+use crate::tasks::definition::once_keys::is_drawn_key;
+use crate::tasks::{Record, Tasks};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Options, PackedOptions, TaskSpec, TaskStage};
+
+/// All retired keys, by their hashes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RetiredKeys {
+    pub(super) rows: Table<RetiredKey>,
+    expiries: OrdSet<(ClusterTime, Place)>,
+    lines: OrdSet<TaskId>,
+}
+
+/// A once key whose task, or a descendant of it, had its steps undone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RetiredKey {
+    line: TaskId,
+    /// The [`Options::key_round`] of the next task with the key.
+    round: u32,
+    until: ClusterTime,
+}
+
+impl RetiredKeys {
+    pub(super) fn has_line(&self, line: TaskId) -> bool {
+        self.lines.contains(&line)
+    }
+
+    pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
+        self.expiries.get_min().map(|&(until, _)| until)
+    }
+
+    /// Adds or replaces a key. Returns true if it is new.
+    pub(super) fn put(&mut self, key: Place, retired: RetiredKey) -> bool {
+        let is_new = self.remove(key).is_none();
+        self.rows.insert(&key, retired);
+        self.expiries.insert((retired.until, key));
+        self.lines.insert(retired.line);
+        is_new
+    }
+
+    fn remove(&mut self, key: Place) -> Option<RetiredKey> {
+        let retired = self.rows.remove(&key)?;
+        self.expiries.remove(&(retired.until, key));
+        self.lines.remove(&retired.line);
+        Some(retired)
+    }
+}
+
+impl Tasks {
+    /// Lets a new task join the line of its once key, if that key is retired.
+    pub(in crate::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
+        let lines = &self.workflows.lines;
+        let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
+        if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&place_of(key))) {
+            let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
+            *options = Options { resumes, key_round: round, ..options.unpack() }.into();
+        }
+    }
+
+    /// Retires the once key of a root from this time on, if work in its line is undone. It can be repeated.
+    pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
+        let has_line = root.options.has_steps() || root.options.resumes().is_some();
+        if !has_line || self.version < Version::V9 {
+            return;
+        }
+        let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
+            return;
+        };
+        // These keys never come again.
+        let kind = &root.spec().kind;
+        if replayed_task(kind, Some(&key)).is_some() || schedule_of(&key).is_some() || is_drawn_key(&key, kind) {
+            return;
+        }
+        let stage = root.state().stage();
+        let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
+        let round = options.key_round.saturating_add(is_undone.into());
+        let (lines, key, until) = (&mut self.workflows.lines, place_of(&key), time + RETIRED_KEY_KEEP);
+        if round > 0 || lines.has_rounds(line) {
+            let known = lines.retired.rows.get(&key).copied().unwrap_or(RetiredKey { line, round, until });
+            lines
+                .retired
+                .put(key, RetiredKey { round: known.round.max(round), until: known.until.max(until), ..known });
+        }
+    }
+
+    /// Forgets a limited number of the keys whose time has come.
+    pub(crate) fn expire_retired_keys(&mut self, now: ClusterTime) {
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let keys = &mut self.workflows.lines.retired;
+            let Some(&(_, key)) = keys.expiries.get_min().filter(|(until, _)| *until <= now) else { break };
+            let retired = keys.remove(key).expect("each expiry has its key");
+            if self.has_record_in(retired.line) {
+                self.workflows.lines.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
+            }
+            self.review_line(retired.line);
+        }
+    }
+}
+
+impl Row for RetiredKey {
+    type Key = Place;
+    const TAG: Tag = Tag::ChildKey;
+
+    fn weight(&self, _: &Place) -> u64 {
+        RETIRED_KEY_BYTES
+    }
+}
+
+/// Memory of a retired key and its indexes, in bytes.
+const RETIRED_KEY_BYTES: u64 = 192;

@@ -1,0 +1,46 @@
+//! The runs of a schedule without overlaps, which keep its key between their attempts once they have a step (W13).
+//!
+//! # Invariants
+//!
+//! * A run reserves the key while it has it. So a step that a client has sent or a replay has taken over does not count.
+//! * The reservation follows from the record and the steps of the run. A change of the schedule does not affect it.
+
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::tasks::definition::once_keys::OVERLAP;
+use crate::types::TaskId;
+use crate::{Delivery, Options};
+
+impl Tasks {
+    /// Reserves the key of a task whose attempt has changed a step, if it is such a run.
+    pub(super) fn keep_key_of_schedule(&mut self, id: TaskId) {
+        if self.permits.plain_key(id).is_some_and(|key| self.belongs_to_begun_run(id, key)) {
+            self.permits.keep_key(id);
+        }
+    }
+
+    /// Returns true if a task is a run that reserves this key, or a descendant, for which that run may wait.
+    pub(in crate::tasks) fn belongs_to_begun_run(&self, id: TaskId, key: &str) -> bool {
+        let schedule = key.strip_suffix(OVERLAP).filter(|_| !is_on(Bug::RunsBesideSleepingRun));
+        schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
+    }
+
+    /// Returns true if an attempt of a task has changed a step, or if it is a run that had begun before a restart.
+    pub(super) fn has_begun(&self, id: TaskId) -> bool {
+        self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
+            || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().is_begun_run)
+    }
+
+    fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
+        let has_begun = self.has_begun(id);
+        let Some(run) = self.records.get(&id).filter(|_| has_begun).map(|stored| stored.record()) else { return false };
+        // Other runs never sleep, and must not stop their schedule while a restore holds them.
+        let may_wait = run.spec().delivery != Delivery::AtMostOnce;
+        may_wait && schedule_of_run(&run.options()) == Some(schedule)
+    }
+}
+
+/// Returns the schedule of a run, or of the replay of one.
+pub(super) fn schedule_of_run(options: &Options) -> Option<&str> {
+    options.schedule.as_deref().or(options.replayed_schedule.as_deref())
+}

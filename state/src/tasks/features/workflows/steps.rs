@@ -1,0 +1,285 @@
+//! The rules that all operations on steps share, and the steps whose code a handler runs (W1, W2, W7).
+//!
+//! The steps of accepted work may exceed the quota, like its results. Otherwise parents could fill the cluster, and leave
+//! no room for the children that let them end. The children of a root get only half of that margin, and leave the rest
+//! to the trees that have begun.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bounds::{MAX_ERROR_DETAIL, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES, MAX_TASK_STEPS};
+use super::first::check_sources;
+use super::records::{StepUndo, StoredStep};
+use super::{StepAction, StepKind, StepOutcome, StepRecord, Workflows, key_hash};
+use crate::answer::require;
+use crate::bounds::{MAX_UNDO, Quota, Shares, check_size, full};
+use crate::mutants::{Bug, is_on};
+use crate::numbered::Numbered as _;
+use crate::tasks::Tasks;
+use crate::tasks::features::effects::{Metadata, check_result};
+use crate::tasks::features::jobs::Allowance;
+use crate::tasks::features::undo;
+use crate::tasks::records::record::kept_text;
+use crate::types::{ClusterTime, Fence, TaskId};
+use crate::version::Version;
+use crate::{Answer, ClusterChange, Options, Pauses, RefusalCode, Refused, State, Step, TaskDefinition, TaskEffect};
+
+/// The step that an operation is about, and the room that it may take.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    pub(super) task: TaskId,
+    pub(super) name: &'a str,
+    pub(super) allowance: Allowance<'a>,
+}
+
+impl Target<'_> {
+    /// Refuses a growth by so many bytes, unless it has room.
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refused> {
+        if self.allowance.share.has_room(bytes as u64) { Ok(()) } else { Err(full()) }
+    }
+}
+
+impl State {
+    /// Executes a client's operation on a step.
+    pub(crate) fn change_step(
+        &mut self,
+        (task, name): (TaskId, &str),
+        action: &StepAction,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        check_name(name)?;
+        let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
+        let quota = Quota(if begins_tree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
+        // A kind that drains waits for its parents, so it accepts their children.
+        let pauses = &Pauses::default();
+        let target = Target { task, name, allowance: self.allowance_for_steps(quota, pauses) };
+        let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
+        // A queued signal has no step. The wait that has taken it answers for its replacement.
+        let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
+        let (tasks, mut metadata, mut step) = self.for_effects(changes);
+        let step = &mut step;
+        match action {
+            StepAction::Undo { fence, by } => tasks.begin_undoable(target, *fence, by, step.time),
+            StepAction::Store { fence, value, effects, took } => {
+                let outcome = StepOutcome::Value(value.clone());
+                tasks.store_step(target, (*fence, *took), (outcome, None), (effects, &mut metadata), step)
+            }
+            StepAction::Fail { fence, message, took } => {
+                let outcome = StepOutcome::Error(kept_text(message));
+                tasks.store_step(target, (*fence, *took), (outcome, None), (&[], &mut metadata), step)
+            }
+            StepAction::FailWithDetail { fence, message, detail, took } => {
+                check_size(detail.len(), MAX_ERROR_DETAIL)?;
+                let outcome = (StepOutcome::Error(kept_text(message)), Some(detail.clone()));
+                tasks.store_step(target, (*fence, *took), outcome, (&[], &mut metadata), step)
+            }
+            StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
+            &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, (StepKind::Sleep, &[]), until, step),
+            &StepAction::AwaitSignal { fence, until } => {
+                tasks.begin_wait(target, fence, (StepKind::Signal, &[]), until, step)
+            }
+            StepAction::First { fence, of, until } => {
+                check_sources(name, of)?;
+                tasks.begin_wait(target, *fence, (StepKind::Signal, of), *until, step)
+            }
+            StepAction::Retry { fence, tries, message, pause } => {
+                tasks.count_try(target, *fence, (*tries, message), *pause, step.time)
+            }
+            StepAction::Send { id, value } => return tasks.send(target, id, value, step).map(|()| Answer::Ok),
+            StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
+            StepAction::Signal(value) => tasks.signal(target, value, step),
+            StepAction::Skip => tasks.skip(target, step),
+        }?;
+        let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread?));
+        let view = tasks.view_of_step(stored.ok_or(Refused::NotFound)?, true);
+        Ok(Answer::Step(Box::new(StepRecord { is_draining, ..view })))
+    }
+
+    pub(super) fn allowance_for_steps<'a>(&self, quota: Quota, pauses: &'a Pauses) -> Allowance<'a> {
+        let taken = self.tasks.bytes();
+        Allowance::new(quota, taken, Shares::of(quota, self.version, taken, 0).tasks, pauses)
+    }
+
+    /// Returns true if an operator has drained the worker that runs a task.
+    fn is_draining(&self, task: TaskId) -> bool {
+        let grant = self.tasks.records.get(&task).and_then(|stored| stored.record().grant());
+        let session = grant.and_then(|grant| self.nodes.sessions().get(grant.session));
+        self.version >= Version::V9 && session.is_some_and(|session| self.is_drained(&session.holder))
+    }
+}
+
+impl Tasks {
+    /// Records the undo task of a step whose code is about to run.
+    fn begin_undoable(
+        &mut self,
+        target: Target<'_>,
+        fence: Fence,
+        by: &TaskDefinition,
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        let mut stored = self.reach(target, StepKind::Run)?;
+        if stored.record.has_undo || stored.record.outcome.is_some() {
+            return Ok(());
+        }
+        (stored.record.attempt, stored.record.began) = (attempt, Some(now));
+        self.check_step_undo(target, by)?;
+        self.workflows.admit(target, &stored.record)?;
+        self.workflows.put_with_undo(target.task, stored, Some(by));
+        self.note_steps(target.task, false);
+        Ok(())
+    }
+
+    /// Stores the outcome of a step's code, unless it has one.
+    fn store_step(
+        &mut self,
+        target: Target<'_>,
+        (fence, took): (Fence, Duration),
+        (outcome, error_detail): (StepOutcome, Option<String>),
+        (effects, metadata): (&[TaskEffect], &mut Metadata<'_>),
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        let mut stored = self.reach(target, StepKind::Run)?;
+        let is_retried = matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
+        if stored.record.outcome.is_some() && !is_retried && !is_on(Bug::StoresStepsTwice) {
+            return Ok(());
+        }
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
+        (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
+        stored.record.end(outcome, step.time);
+        stored.until = None;
+        if self.version >= Version::V9 {
+            stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
+        }
+        self.workflows.admit(target, &stored.record)?;
+        check_result(&[], effects).map_err(Refused::Invalid)?;
+        metadata.perform(effects, step)?;
+        self.workflows.put(target.task, stored);
+        self.note_steps(target.task, true);
+        Ok(())
+    }
+
+    /// Records the step that is to blame if the live attempt fails.
+    fn blame(&mut self, target: Target<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
+        let mut stored = self.reach(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
+        if stored.record.began.is_none() {
+            (stored.record.attempt, stored.record.began) = (attempt, Some(now));
+        }
+        stored.record.blamed_by = Some(attempt);
+        self.workflows.admit(target, &stored.record)?;
+        self.workflows.put(target.task, stored);
+        self.note_steps(target.task, false);
+        Ok(())
+    }
+
+    /// Returns a copy of the step to which an attempt has come, or a new one. A client's signal or skip gives way if it
+    /// has the name of a step of another kind.
+    pub(super) fn reach(&self, target: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+        let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
+        let mut record = match early.map(|stored| &stored.record) {
+            None => return self.workflows.open(target, kind),
+            Some(early) if early.kind == kind => early.clone(),
+            Some(early) => early.blank(kind),
+        };
+        if self.version >= Version::V9 {
+            let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
+            let turn = last.map_or(0, |(_, turn)| turn.saturating_add(1));
+            record.reached_after = Some((self.workflows.size(target.task).steps, turn));
+        }
+        Ok(StoredStep { record, until: None })
+    }
+
+    /// Returns the number of the attempt with this fence, if it may change steps.
+    pub(super) fn attempt_for_steps(&self, id: TaskId, fence: Fence) -> Result<u32, Refused> {
+        let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
+        let Some(grant) = grant.filter(|grant| grant.fence == fence || is_on(Bug::StepsWithoutFence)) else {
+            return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
+        };
+        // The end of the attempt would undo a side effect whose step stays stored.
+        require(!self.undo.has_records(id), RefusalCode::STEP_AFTER_UNDO, 0)?;
+        Ok(grant.number)
+    }
+
+    /// Refuses a further undo task for a step.
+    pub(super) fn check_step_undo(&self, target: Target<'_>, by: &TaskDefinition) -> Result<(), Refused> {
+        undo::check(by)?;
+        self.check_undo_of(target.task, by)?;
+        let count = self.workflows.undos_of(target.task).count();
+        require(count < MAX_UNDO as usize, RefusalCode::MANY_STEP_UNDOS, 0)?;
+        target.check_room(undo::weight(by) as usize)
+    }
+
+    /// Records that the live attempt has changed a step. Progress gives the task all its retries again (W2).
+    ///
+    /// The task also ceases to end with the session of its submitter, which it may outlast by a year.
+    pub(super) fn note_steps(&mut self, id: TaskId, is_progress: bool) {
+        self.keep_key_of_schedule(id);
+        let record = self.records[&id].record();
+        let resets = is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
+        if record.options.has_steps() && !resets {
+            return;
+        }
+        self.records.edit(id, |record| {
+            if resets {
+                (record.failures, record.deaths) = (0, 0);
+            }
+            let is_attached = record.options().attached_to.is_some();
+            let options = record.options.unpack();
+            let is_detached = options.is_detached || is_attached;
+            record.options = Options { has_steps: true, attached_to: None, is_detached, ..options }.into();
+        });
+    }
+}
+
+impl Workflows {
+    /// Returns a copy of a step of this kind, or a new one.
+    pub(super) fn open(&self, Target { task, name, .. }: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+        let Some(stored) = self.step(task, name) else {
+            let record = StepRecord::new(name.to_owned(), kind, self.size(task).steps + 1);
+            return Ok(StoredStep { record, until: None });
+        };
+        require(stored.record.kind == kind, RefusalCode::STEP_KIND, 0).map(|()| StoredStep::clone(stored))
+    }
+
+    /// Refuses a new or changed step that exceeds a limit, or has no room.
+    pub(super) fn admit(&self, target: Target<'_>, record: &StepRecord) -> Result<(), Refused> {
+        self.check_step(target.task, record)?;
+        let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
+        target.check_room(record.size().saturating_sub(known))
+    }
+
+    /// Refuses a new or changed step that exceeds a limit.
+    pub(super) fn check_step(&self, task: TaskId, record: &StepRecord) -> Result<(), Refused> {
+        record.check_known()?;
+        check_name(&record.name)?;
+        let (size, bytes) = (self.size(task), record.outcome_bytes());
+        let known = self.step(task, &record.name).map(|stored| stored.record.outcome_bytes());
+        require(known.is_some() || size.steps < MAX_TASK_STEPS, RefusalCode::MANY_STEPS, 0)?;
+        require(bytes <= MAX_STEP_VALUE, RefusalCode::LARGE_STEP, bytes as u64)?;
+        self.check_values(task, bytes.saturating_sub(known.unwrap_or(0)))
+    }
+
+    /// Refuses so many further bytes of values, if the steps of a task would have too many.
+    pub(super) fn check_values(&self, task: TaskId, added: usize) -> Result<(), Refused> {
+        let all = self.size(task).bytes + added;
+        require(all <= MAX_STEP_VALUES, RefusalCode::LARGE_STEPS, all as u64)
+    }
+
+    pub(super) fn put_with_undo(&mut self, task: TaskId, mut stored: StoredStep, undo: Option<&TaskDefinition>) {
+        if let Some(by) = undo {
+            let undo = StepUndo { step: stored.record.name.as_str().into(), by: Arc::new(by.clone()) };
+            self.undos.insert(&(task, stored.record.number), undo);
+            stored.record.has_undo = true;
+        }
+        self.put(task, stored);
+    }
+}
+
+pub(super) fn check_name(name: &str) -> Result<(), Refused> {
+    let is_valid = (1..=MAX_STEP_NAME).contains(&name.len()) && !name.contains(char::is_control);
+    require(is_valid, RefusalCode::STEP_NAME, 0)
+}

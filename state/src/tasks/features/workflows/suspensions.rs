@@ -1,0 +1,108 @@
+//! Suspensions: an attempt ends, and its task sleeps, pauses or restarts (W4, W10, W16).
+//!
+//! An attempt first stores its waits, then stops its handler, and then reports their names. A wait may end at any time
+//! in between. So the report looks at the steps: the task sleeps only if none of them is ready.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::bounds::{MAX_WAIT, STEP_PAUSE};
+use super::records::{Standing, StoredStep};
+use super::{StepPause, Suspension};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::tasks::features::effects::Metadata;
+use crate::tasks::features::stopping::Process;
+use crate::types::{Attempt, ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Assigned, Step};
+
+impl Tasks {
+    /// Ends an attempt whose task goes on.
+    pub(in crate::tasks) fn suspend(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        suspension: &Suspension,
+        metadata: &mut Metadata<'_>,
+        step: &mut Step<'_>,
+    ) {
+        let (attempt, now) = (Attempt { task: id, number: grant.number }, step.time);
+        let not_before = match suspension.bounded() {
+            Suspension::Wait(name) => self.begin_sleep(id, &[name], now),
+            Suspension::Any(names) => self.begin_sleep(id, &names, now),
+            Suspension::Pause(pause) => self.begin_pause(attempt, pause, false, now),
+            Suspension::Hold(pause) => self.begin_pause(attempt, pause, true, now),
+            Suspension::Restart(restart) => match self.restart(id, &restart, metadata, step) {
+                Ok(()) => now,
+                Err(pause) => self.begin_pause(attempt, pause, false, now),
+            },
+        };
+        self.workflows.suspensions += 1;
+        let progress = self.progress_of(&[id]).pop().filter(|_| self.version >= Version::V9);
+        self.wait(id, grant, not_before, Process::Over, step);
+        if let Some((_, progress)) = progress {
+            self.reports.set_progress(id, progress);
+        }
+    }
+
+    /// Lets a task run again, if it sleeps until this step is ready.
+    pub(super) fn wake(&mut self, id: TaskId, name: &str, step: &mut Step<'_>) {
+        let place = self.workflows.awaited_names(id).iter().position(|awaited| **awaited == *name);
+        if place.is_some_and(|place| place == 0 || !is_on(Bug::WakesOnlyForFirst)) {
+            self.workflows.take_standing(id);
+            step.changes.extend(self.settle(id));
+        }
+    }
+
+    /// Lets a task sleep until one of these steps is ready. Returns the earliest time of its next attempt.
+    fn begin_sleep(&mut self, id: TaskId, names: &[String], now: ClusterTime) -> ClusterTime {
+        let steps = Vec::from_iter(names.iter().filter_map(|name| self.workflows.step(id, name)));
+        if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
+            return now;
+        }
+        if !steps.iter().any(|stored| self.will_end(stored)) || self.undo.has_records(id) {
+            // The worker has broken the protocol. The task must neither sleep for ever nor spin.
+            return now + STEP_PAUSE;
+        }
+        let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
+        let standing = if let [name] = &*names { Standing::Asleep(name.clone()) } else { Standing::AsleepAny(names) };
+        self.workflows.set_standing(id, standing);
+        now
+    }
+
+    /// Lets a task pause, unless a timeout removes its obstacle (W21). Returns the earliest time of its next attempt.
+    fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
+        let id = attempt.task;
+        let timeout = self.note_unread(id, &pause.step, attempt.number).unwrap_or(ClusterTime::NEVER);
+        if timeout <= now {
+            self.workflows.drop_unread(id, &pause.step, now);
+            return now;
+        }
+        let (kind, pause) = (self.records[&id].record().spec().kind.as_str().into(), Arc::new(pause));
+        let (standing, duration) = if needs_remedy {
+            (Standing::Halted { kind, pause }, MAX_WAIT)
+        } else {
+            let duration = self.duration_of_pause(attempt, &pause);
+            (Standing::Paused { kind, pause }, duration)
+        };
+        self.workflows.set_standing(id, standing);
+        timeout.min(now + duration)
+    }
+
+    /// Returns the time until the next attempt. For a task outside of workflows, it doubles from a second, because such
+    /// a task mostly waits for the next worker of a rolling deployment (W10).
+    fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
+        let record = self.records[&attempt.task].record();
+        let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();
+        if is_in_workflow || !pause.step.is_empty() || self.version < Version::V9 {
+            return STEP_PAUSE;
+        }
+        STEP_PAUSE.min(Duration::from_secs(2u64.saturating_pow(attempt.number.saturating_sub(1))))
+    }
+
+    /// Returns true if a step becomes ready without a further attempt.
+    fn will_end(&self, stored: &StoredStep) -> bool {
+        stored.until.is_some() || stored.record.children.as_ref().is_some_and(|it| self.jobs.is_closed(it.job))
+    }
+}

@@ -1,0 +1,50 @@
+//! The tries of a step with retries of its own (W20).
+//!
+//! After a failed try the step **rests**: it has a timer like a sleep, but the end of that timer stores no outcome. So
+//! any number of tries takes one row.
+
+use std::time::Duration;
+
+use super::StepKind;
+use super::bounds::MAX_WAIT;
+use super::steps::Target;
+use crate::answer::require;
+use crate::tasks::Tasks;
+use crate::tasks::features::plans::Moment;
+use crate::tasks::records::record::kept_line;
+use crate::types::{ClusterTime, Fence, TaskId};
+use crate::{RefusalCode, Refused, Step, When};
+
+impl Tasks {
+    /// Records a failed try, if it is the next one of an open step.
+    pub(super) fn count_try(
+        &mut self,
+        target: Target<'_>,
+        fence: Fence,
+        (tries, message): (u32, &str),
+        pause: Duration,
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        self.check_may_wait(target.task)?;
+        let mut stored = self.reach(target, StepKind::Run)?;
+        let record = &mut stored.record;
+        if record.outcome.is_some() || record.tries.checked_add(1) != Some(tries) {
+            return Ok(());
+        }
+        require(pause <= MAX_WAIT, RefusalCode::LONG_WAIT, 0)?;
+        record.began.get_or_insert(now);
+        (record.attempt, record.tries, record.last_error) = (attempt, tries, Some(kept_line(message)));
+        stored.until = (!pause.is_zero()).then(|| Moment::of(When::In(pause), now));
+        self.workflows.admit(target, &stored.record)?;
+        self.workflows.put(target.task, stored);
+        self.note_steps(target.task, true);
+        Ok(())
+    }
+
+    /// Lets the next try of a resting step begin.
+    pub(super) fn end_rest(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+        self.workflows.edit(task, name, |stored| stored.until = None);
+        self.wake(task, name, step);
+    }
+}

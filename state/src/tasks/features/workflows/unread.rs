@@ -1,0 +1,70 @@
+//! Signals that a handler cannot read (W21).
+//!
+//! While a task pauses at such a signal, its wait is as good as open: a client can send another value or skip it, and
+//! its timeout holds. Until then the value stays, because the next deployment may read it.
+//!
+//! # Invariants
+//!
+//! * A signal on which an earlier attempt has built a step never counts as unread.
+
+use bytes::Bytes;
+
+use super::records::StoredStep;
+use super::steps::Target;
+use super::{StepOutcome, StepRecord, Workflows};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Refused, Step};
+
+impl Tasks {
+    /// Marks the signal of the step at which an attempt pauses as unread, if it is. Returns the end of its wait then.
+    pub(super) fn note_unread(&mut self, task: TaskId, name: &str, attempt: u32) -> Option<ClusterTime> {
+        let wait = self.workflows.step(task, name).filter(|_| self.version >= Version::V9)?.clone();
+        if !self.workflows.has_signal(task, &wait.record) || self.workflows.is_built_on(task, &wait.record, attempt) {
+            return None;
+        }
+        self.workflows.edit(task, name, |stored| stored.record.unread_by = Some(attempt));
+        self.plans.cluster_time(wait.until?)
+    }
+
+    /// Returns the wait at whose unread signal a task pauses, if the wait or its winner has this name.
+    pub(super) fn unread_wait(&self, task: TaskId, name: &str) -> Option<StoredStep> {
+        let wait = self.workflows.step(task, &self.workflows.pause_of(task)?.step)?;
+        let is_named = wait.record.name == name || wait.record.winner.as_deref() == Some(name);
+        let is_unread = wait.record.unread_by == Some(self.records[&task].record().attempts);
+        (is_named && is_unread).then(|| StoredStep::clone(wait))
+    }
+
+    /// Replaces an unread signal by another value, and ends the pause.
+    pub(super) fn replace_unread(
+        &mut self,
+        target: Target<'_>,
+        wait: StoredStep,
+        value: &Bytes,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        if wait.record.outcome != Some(StepOutcome::Value(value.clone())) {
+            self.workflows.overwrite(target, wait, value, step.time)?;
+            self.end_pause(target.task, step);
+        }
+        Ok(())
+    }
+}
+
+impl Workflows {
+    /// Lets a wait with an unread signal time out.
+    pub(super) fn drop_unread(&mut self, task: TaskId, name: &str, now: ClusterTime) {
+        self.edit(task, name, |StoredStep { record, .. }| {
+            (record.winner, record.unread_by) = (None, None);
+            record.end(StepOutcome::Elapsed, now);
+        });
+    }
+
+    /// Returns true if an attempt before this one may have gone on from the value of a wait.
+    fn is_built_on(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
+        let read = (wait.began.max(wait.ended), wait.position());
+        let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > read;
+        wait.unread_by != Some(attempt - 1) && self.steps_after(task, "").any(|stored| follows(&stored.record))
+    }
+}

@@ -1,0 +1,183 @@
+//! Sleeps and signals, and the timers that end them (W3, W5).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::bounds::MAX_WAIT;
+use super::records::{StepKey, StoredStep};
+use super::steps::Target;
+use super::{StepKind, StepOutcome};
+use crate::answer::require;
+use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::tasks::features::plans::Moment;
+use crate::types::{ClusterTime, Fence, TaskId, UnixTime};
+use crate::version::Version;
+use crate::{Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
+
+impl Tasks {
+    /// Begins a sleep, or a wait for a signal or for the first `of` some sources. The first request fixes its end.
+    pub(super) fn begin_wait(
+        &mut self,
+        target: Target<'_>,
+        fence: Fence,
+        (kind, of): (StepKind, &[String]),
+        until: When,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let attempt = self.attempt_for_steps(target.task, fence)?;
+        self.check_may_wait(target.task)?;
+        // A client that skips a wait before it has begun does not know its kind.
+        let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
+        let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
+        let mut stored = self.reach(target, if is_skipped { StepKind::Sleep } else { kind })?;
+        if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
+            return Ok(());
+        }
+        let until = Moment::of(until, step.time);
+        let end = self.plans.cluster_time(until);
+        require(end.is_none_or(|end| end <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
+        // A race has no signal of its own.
+        if (!of.is_empty() && !is_skipped) || is_on(Bug::MissesEarlySignals) {
+            (stored.record.outcome, stored.record.ended, stored.record.taken_by) = (None, None, None);
+        }
+        (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
+        (stored.until, stored.record.of) = (Some(until), of.to_vec());
+        self.workflows.admit(target, &stored.record)?;
+        if kind == StepKind::Signal && stored.record.outcome.is_none() {
+            self.workflows.decide(target.task, &mut stored.record, step.time)?;
+        }
+        if self.is_due(&stored, step.time) {
+            stored.record.end(StepOutcome::Elapsed, step.time);
+        }
+        self.workflows.put(target.task, stored);
+        self.note_steps(target.task, true);
+        self.offer(target.task, target.name, step);
+        Ok(())
+    }
+
+    /// Refuses the wait of a task that cannot have a further attempt.
+    pub(super) fn check_may_wait(&self, id: TaskId) -> Result<(), Refused> {
+        require(self.records[&id].record().spec().delivery != Delivery::AtMostOnce, RefusalCode::WAITING_ONCE, 0)
+    }
+
+    /// Refuses a new signal or a skip that no attempt would ever see.
+    pub(super) fn check_may_receive(&self, id: TaskId) -> Result<(), Refused> {
+        if self.stage(id).ok_or(Refused::NotFound)?.is_final() { Err(Refused::Ended) } else { self.check_may_wait(id) }
+    }
+
+    pub(super) fn signal(&mut self, target: Target<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
+        self.stage(target.task).ok_or(Refused::NotFound)?;
+        if let Some(wait) = self.unread_wait(target.task, target.name) {
+            return self.replace_unread(target, wait, value, step);
+        }
+        let stored = self.workflows.open(target, StepKind::Signal)?;
+        require(stored.record.of.is_empty(), RefusalCode::STEP_KIND, 0)?;
+        let outcome = StepOutcome::Value(value.clone());
+        match &stored.record.outcome {
+            Some(known) if *known == outcome => return Ok(()),
+            Some(_) if is_on(Bug::OverwritesSignals) => {}
+            known => {
+                require(!matches!(known, Some(StepOutcome::Value(_))), RefusalCode::SIGNAL_DIFFERS, 0)?;
+                require(known.is_none() && !self.is_due(&stored, step.time), RefusalCode::SIGNAL_LATE, 0)?;
+            }
+        }
+        self.end_wait_for_client(target, stored, outcome, step)
+    }
+
+    pub(super) fn skip(&mut self, target: Target<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
+        let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
+        if let Some(wait) = self.unread_wait(target.task, target.name) {
+            self.workflows.drop_unread(target.task, &wait.record.name, step.time);
+            self.end_pause(target.task, step);
+            return Ok(());
+        }
+        let stored = match self.workflows.step(target.task, target.name) {
+            Some(stored) if stored.is_resting() && stage.is_final() => return Err(Refused::Ended),
+            Some(stored) if stored.is_resting() => {
+                self.end_rest(target.task, target.name, step);
+                return Ok(());
+            }
+            // The rest is over, so this may be a repetition.
+            Some(stored) if stored.record.tries > 0 => return Ok(()),
+            Some(stored) if stored.record.kind == StepKind::Signal => StoredStep::clone(stored),
+            _ => self.workflows.open(target, StepKind::Sleep)?,
+        };
+        if stored.record.outcome.is_some() {
+            return Ok(());
+        }
+        self.end_wait_for_client(target, stored, StepOutcome::Elapsed, step)
+    }
+
+    fn end_wait_for_client(
+        &mut self,
+        target: Target<'_>,
+        mut stored: StoredStep,
+        outcome: StepOutcome,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        self.check_may_receive(target.task)?;
+        stored.record.end(outcome, step.time);
+        self.workflows.admit(target, &stored.record)?;
+        if let Some(value) = stored.record.untaken_signal()
+            && self.has_taker(target.task, target.name, step.time)
+        {
+            self.workflows.check_values(target.task, 2 * value.len())?;
+        }
+        self.workflows.put(target.task, stored);
+        self.on_wait_ended(target.task, target.name, step);
+        Ok(())
+    }
+
+    /// Tells the races and the sleeping task that a step has ended.
+    pub(super) fn on_wait_ended(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+        self.offer(task, name, step);
+        self.wake(task, name, step);
+    }
+
+    /// Ends a limited number of the waits whose time has come.
+    pub(crate) fn follow_waits(&mut self, now: ClusterTime, step: &mut Step<'_>) {
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some((due, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
+            if self.stage(task).is_none_or(TaskStage::is_final) {
+                self.workflows.edit(task, &name, |stored| stored.until = None);
+            } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
+                self.end_rest(task, &name, step);
+            } else {
+                let has_races = self.version >= Version::V9;
+                self.workflows.edit(task, &name, |StoredStep { record, .. }| {
+                    // A race compares the ends of sleeps, so they must not depend on the delay of this entry (W17).
+                    let began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
+                    record.end(StepOutcome::Elapsed, began.map_or(step.time, |began| due.max(began)));
+                });
+                self.on_wait_ended(task, &name, step);
+            }
+        }
+    }
+
+    /// Returns the time at which an `Expire` has a wait to end, or rows to remove.
+    pub(in crate::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
+        if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
+            earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
+        } else {
+            Some(ClusterTime(0))
+        }
+    }
+
+    pub(super) fn is_due(&self, stored: &StoredStep, now: ClusterTime) -> bool {
+        stored.timer().and_then(|until| self.plans.cluster_time(until)).is_some_and(|end| end <= now)
+    }
+
+    /// Returns the wait that ends first, by the cluster's clock.
+    fn first_timer(&self) -> Option<(ClusterTime, StepKey)> {
+        let timers = &self.workflows.timers;
+        let first = timers.get_min()?;
+        // The times of the cluster's clock come before all dates.
+        let has_dates = matches!(timers.get_max(), Some((Moment::Date(_), _)));
+        let first_date = has_dates.then(|| timers.get_next(&(Moment::Date(UnixTime(0)), (TaskId(0), Arc::default()))));
+        let heads = std::iter::once(first).chain(first_date.flatten());
+        heads.filter_map(|(moment, key)| Some((self.plans.cluster_time(*moment)?, key.clone()))).min()
+    }
+}

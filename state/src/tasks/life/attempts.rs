@@ -1,0 +1,420 @@
+//! Rules by which a task changes its state: grants, results, taken-back attempts and cancellation.
+//!
+//! An outcome is judged only by task and fence (F13). If the fence is that of the task's live grant, the outcome
+//! counts, even if it is late or was sent through a new master. A repetition of the recorded outcome is acknowledged
+//! again. All other outcomes are refused for good.
+//!
+//! # Invariants
+//!
+//! * A task has at most one live grant. Each grant has a fence of its own, greater than all earlier ones.
+//! * A task that may run only once is granted again only if the last attempt certainly never started (F8).
+//! * A task that has ended never changes its state.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::losses::{Loss, is_poisonous};
+use crate::bounds::{MAX_PAST, NO_ROOM_FOR_RESULT};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::features::effects::{Metadata, check_result};
+use crate::tasks::features::stopping::Process;
+use crate::tasks::features::undo::UNDO_PAUSE;
+use crate::tasks::records::record::{Fate, Record, kept_line, kept_text};
+use crate::tasks::{Doubt, Tasks};
+use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
+use crate::version::Version;
+use crate::wire::MAX_VALUE;
+use crate::{
+    Answer, Assigned, ClusterChange, Delivery, GpuSet, HistoryEvent, KindDefaults, Options, Outcome, Refused,
+    ReleaseCause, Step, StepPause, Suspension, TaskState, WorkerOffer,
+};
+
+/// The party that ends an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ender {
+    /// The worker has reported its outcome, so the handler has returned.
+    Worker,
+    /// The cluster has taken the attempt from its worker.
+    Cluster(Process),
+}
+
+impl Ender {
+    fn process(self) -> Process {
+        match self {
+            Self::Worker => Process::Over,
+            Self::Cluster(process) => process,
+        }
+    }
+}
+
+impl Tasks {
+    /// Grants an attempt, if the task is pending and this is its next attempt. The caller has checked that the worker's
+    /// session exists.
+    pub(crate) fn assign(
+        &mut self,
+        (attempt, gpus): (Attempt, GpuSet),
+        session: SessionId,
+        node: NodeId,
+        offer: &WorkerOffer,
+        declared: Option<&KindDefaults>,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let record = self.live_record(attempt.task)?;
+        match *record.state() {
+            TaskState::Pending { not_before }
+                if not_before <= step.time && record.attempts.checked_add(1) == Some(attempt.number) => {}
+            TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
+            _ => return Err(elsewhere(&record)),
+        }
+        if self.hold(attempt.task).is_some()
+            || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline))
+        {
+            return Err(elsewhere(&record));
+        }
+        if let Some(asked) = record.options.resources() {
+            self.check_resources(&asked, session, offer)?;
+        }
+        let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
+        let has_other_defaults = record.options.defaults() != defaults;
+        let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        if self.is_on_standby(attempt.task) {
+            self.end_standby(attempt.task, step)?;
+        }
+        if has_other_defaults || !gpus.is_empty() {
+            let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
+            options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
+            if options.granted_gpus.len() > MAX_PAST {
+                options.granted_gpus.pop_first();
+            }
+            self.records
+                .set_options(attempt.task, Options { defaults: defaults.cloned().map(Box::new), ..options }.into());
+        }
+        let record = self.records.open(attempt.task, unpacked)?;
+        let (number, fence, since) = (attempt.number, Fence::from(step.grant()), step.time);
+        record.attempts = number;
+        record.remember(number, fence);
+        record.note(since, number, HistoryEvent::Assigned(node));
+        self.workflows.on_grant(attempt.task);
+        self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
+        let assigned = self.records[&attempt.task].record().for_master(&self.runners);
+        step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
+        Ok(())
+    }
+
+    /// Takes an attempt back by a decision of the master, if the attempt has this fence and the cause is sufficient.
+    ///
+    /// The cause `SessionEnded` is never sufficient here. The end of a session takes back its attempts in the same
+    /// entry (see [`Tasks::end_session`]), so an attempt that is still live belongs to a live session.
+    pub(crate) fn release(
+        &mut self,
+        id: TaskId,
+        fence: Fence,
+        cause: ReleaseCause,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let record = self.live_record(id)?;
+        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else { return Err(elsewhere(&record)) };
+        let may_end_it = match cause {
+            ReleaseCause::Evidence => record.spec().delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll),
+            ReleaseCause::SessionEnded => false,
+            ReleaseCause::NotHeld | ReleaseCause::TimedOut | ReleaseCause::HandedBack => true,
+        };
+        if !may_end_it {
+            return Err(elsewhere(&record));
+        }
+        self.take_back(id, grant, cause, self.process_after(id, cause), step);
+        Ok(())
+    }
+
+    /// Takes back all attempts of a session that has just ended.
+    pub(crate) fn end_session(
+        &mut self,
+        session: SessionId,
+        cause: impl Fn(Fence) -> ReleaseCause,
+        step: &mut Step<'_>,
+    ) {
+        for id in self.queues.granted().get(&session).cloned().unwrap_or_default() {
+            let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
+            self.take_back(id, grant, cause(grant.fence), Process::Over, step);
+        }
+        self.end_stops(session, step);
+    }
+
+    /// Judges the outcome of an attempt. Its effects are applied only if this report is the one that records the result.
+    pub(crate) fn finish(
+        &mut self,
+        (id, fence): (TaskId, Fence),
+        outcome: &Outcome,
+        metadata: &mut Metadata<'_>,
+        step: &mut Step<'_>,
+    ) -> Answer {
+        let Some(stored) = self.records.get(&id) else {
+            judged(id, fence, false, step);
+            return Answer::Refused(Refused::NotFound);
+        };
+        let (grant, fate, why) = {
+            let record = stored.record();
+            let why = if record.state().is_final() { Refused::Ended } else { elsewhere(&record) };
+            (record.grant(), record.fate(fence), why)
+        };
+        if let Some(grant) = grant.filter(|_| is_on(Bug::JudgesWithoutFence)) {
+            self.judge(id, Assigned { fence, ..grant }, outcome, metadata, step);
+            return Answer::Ok;
+        }
+        match fate {
+            Some((_, Fate::Held)) => {
+                let grant = grant.filter(|grant| grant.fence == fence).expect("a held fence is that of the grant");
+                self.judge(id, grant, outcome, metadata, step);
+                return Answer::Ok;
+            }
+            // The outcome was recorded before, but the worker has not received the acknowledgement.
+            Some((_, Fate::Judged)) => {
+                judged(id, fence, true, step);
+                return Answer::Ok;
+            }
+            Some((number, Fate::TakenBack)) => {
+                if let (Outcome::Done { effects, .. }, true) = (outcome, is_on(Bug::EffectsOfTheFenced)) {
+                    let _ = metadata.perform(effects, step);
+                }
+                self.note_late(Attempt { task: id, number }, fence, step.time);
+            }
+            Some((_, Fate::Refused)) | None => {}
+        }
+        judged(id, fence, false, step);
+        Answer::Refused(why)
+    }
+
+    /// Ends a task at the request of a client.
+    pub(crate) fn cancel(&mut self, id: TaskId, reason: &str, step: &mut Step<'_>) -> Result<Answer, Refused> {
+        let record = self.records.open(id, None)?;
+        let grant = record.grant();
+        if let Some(grant) = grant {
+            record.set_fate(grant.fence, Fate::TakenBack);
+        }
+        record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
+        let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
+        let is_in_doubt = self.is_in_doubt(id);
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        // A retry of its job would run the task again.
+        if is_in_doubt && self.jobs.has(id) {
+            self.add_doubt(id, Doubt::Replay);
+        }
+        self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
+    }
+
+    /// Ends a task that cannot succeed any more. If a worker runs it, it is told to stop.
+    pub(in crate::tasks) fn give_up(&mut self, id: TaskId, message: String, step: &mut Step<'_>) {
+        let record = self.records.open(id, None).expect("a plan belongs to a task that has not ended");
+        let grant = record.grant();
+        if let Some(grant) = grant {
+            record.set_fate(grant.fence, Fate::TakenBack);
+        }
+        record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
+        let state = if self.is_in_doubt(id) {
+            TaskState::Lost { at: step.time }
+        } else {
+            TaskState::Failed { message, output: Bytes::new(), at: step.time }
+        };
+        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+    }
+
+    /// Ends a pending task with a result that a client has chosen.
+    pub(in crate::tasks) fn end_with_result(&mut self, id: TaskId, output: Bytes, step: &mut Step<'_>) {
+        self.records.open(id, None).expect("the task is pending").note(step.time, 0, HistoryEvent::Done);
+        self.end(id, None, TaskState::Done { output, at: step.time }, Ender::Cluster(Process::Over), step);
+    }
+
+    /// Returns true if the task may have run without a record of that.
+    fn is_in_doubt(&self, id: TaskId) -> bool {
+        self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id)
+    }
+
+    fn judge(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        outcome: &Outcome,
+        metadata: &mut Metadata<'_>,
+        step: &mut Step<'_>,
+    ) {
+        judged(id, grant.fence, true, step);
+        let full = self.records.sizes().charged > metadata.quota.with_results();
+        let is_overdue = self.plans.is_overdue(id, step.time);
+        let record = self.records.open(id, None).expect("the caller has found it");
+        record.set_fate(grant.fence, Fate::Judged);
+        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
+        let (message, retry, output) = match outcome {
+            _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
+            Outcome::Done { output, effects } => {
+                let performed = if full && !output.is_empty() {
+                    Err(NO_ROOM_FOR_RESULT.into())
+                } else {
+                    check_result(output, effects).and_then(|()| metadata.perform_at_end(effects, step))
+                };
+                let may_pause = record.options.has_steps() && record.spec().delivery != Delivery::AtMostOnce;
+                match performed {
+                    Ok(()) => {
+                        record.note(step.time, grant.number, HistoryEvent::Done);
+                        let state = TaskState::Done { output: output.clone(), at: step.time };
+                        return self.end(id, Some(grant), state, Ender::Worker, step);
+                    }
+                    // A failure would undo the steps of work that has succeeded (W10).
+                    Err(why) if may_pause && self.version >= Version::V9 => {
+                        return self.suspend(id, grant, &Suspension::Pause(StepPause::at_result(&why)), metadata, step);
+                    }
+                    Err(why) => (kept_text(&why), false, Bytes::new()),
+                }
+            }
+            Outcome::Suspended(suspension) if record.spec().delivery == Delivery::AtMostOnce => {
+                (kept_text(suspension.failure()), false, Bytes::new())
+            }
+            Outcome::Suspended(suspension) => {
+                record.failures += u32::from(is_on(Bug::SuspensionsUseRetries));
+                return self.suspend(id, grant, suspension, metadata, step);
+            }
+            Outcome::Failed { message, retry, output } => {
+                let room = if full { 0 } else { MAX_VALUE };
+                (kept_text(message), *retry, output.slice(..output.len().min(room)))
+            }
+        };
+        record.note(step.time, grant.number, HistoryEvent::Failed(kept_line(&message)));
+        self.fail(id, grant, retry, TaskState::Failed { message, output, at: step.time }, Ender::Worker, step);
+    }
+
+    /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
+    fn note_late(&mut self, attempt: Attempt, fence: Fence, now: ClusterTime) {
+        self.records.edit(attempt.task, |record| {
+            record.set_fate(fence, Fate::Refused);
+            record.note(now, attempt.number, HistoryEvent::LateResultRefused(fence));
+        });
+        self.records.count_refused_result();
+    }
+
+    /// Returns the record of a task that has not ended.
+    fn live_record(&self, id: TaskId) -> Result<Cow<'_, Record>, Refused> {
+        let record = self.records.read(id).ok_or(Refused::NotFound)?;
+        if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
+    }
+
+    fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
+        let is_in_doubt = self.doubts.has(Doubt::Attempt, id);
+        let record = self.records.open(id, None).expect("the caller has found it");
+        record.set_fate(grant.fence, Fate::TakenBack);
+        record.note(step.time, grant.number, HistoryEvent::Released(cause));
+        let (at, ender) = (step.time, Ender::Cluster(process));
+        match (cause, record.spec().delivery) {
+            _ if is_in_doubt => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
+            (ReleaseCause::TimedOut, _) => {
+                let message = format!("attempt {} ran longer than it may", record.attempt(&grant));
+                self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, ender, step);
+            }
+            (ReleaseCause::HandedBack, _) | (ReleaseCause::NotHeld, Delivery::AtLeastOnce) => {
+                self.wait(id, grant, at, process, step);
+            }
+            (_, Delivery::AtMostOnce) => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
+            (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
+                record.deaths += 1;
+                let deaths = record.deaths;
+                if (Loss::Machine { deaths }).is_free() {
+                    return self.wait(id, grant, at, process, step);
+                }
+                let message = format!("its worker died in {deaths} attempts");
+                let state = TaskState::Failed { message, output: Bytes::new(), at };
+                if is_poisonous(deaths, self.version) {
+                    return self.end(id, Some(grant), state, ender, step);
+                }
+                self.fail(id, grant, true, state, ender, step);
+            }
+        }
+    }
+
+    /// Handles a failed attempt: the task waits for its next attempt, or ends with the state `verdict`.
+    fn fail(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        retry: bool,
+        verdict: TaskState,
+        ender: Ender,
+        step: &mut Step<'_>,
+    ) {
+        let record = self.records.open(id, None).expect("the caller has found it");
+        record.failures += 1;
+        let policy = record.policy();
+        if !retry || record.failures > policy.retries {
+            return self.end(id, Some(grant), verdict, ender, step);
+        }
+        let backoff = policy.pause(record.attempt(&grant), record.failures);
+        let wait = self.reports.notes_of(id).retry_after.unwrap_or(backoff);
+        self.wait(id, grant, step.time + wait, ender.process(), step);
+    }
+
+    /// Makes a task pending after an attempt.
+    pub(in crate::tasks) fn wait(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        not_before: ClusterTime,
+        process: Process,
+        step: &mut Step<'_>,
+    ) {
+        let is_stopping = self.begin_stop((id, grant), process, not_before, step);
+        let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
+        self.transit(id, TaskState::Pending { not_before });
+        let failure_history = self.live_record(id).ok().and_then(|record| record.failure_history(&self.runners));
+        let attempt = Attempt { task: id, number: grant.number };
+        step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, failure_history });
+        if !self.queues.returned().contains(&id) {
+            step.changes.push(ClusterChange::HeldBack(id));
+        }
+    }
+
+    pub(super) fn end(
+        &mut self,
+        id: TaskId,
+        grant: Option<Assigned>,
+        state: TaskState,
+        ender: Ender,
+        step: &mut Step<'_>,
+    ) {
+        let (has_result, is_dead) = (matches!(state, TaskState::Done { .. }), state.stage().is_dead());
+        let by_worker = ender == Ender::Worker;
+        // Version 3 learns of no stop, and waits for a fixed time instead.
+        let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
+        if let Some(grant) = grant {
+            self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);
+        }
+        self.begin_closing(id, has_result);
+        self.transit(id, state);
+        self.retire_keys(id, step.time);
+        let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
+        step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if is_dead {
+            self.yield_to_resubmission(id);
+            self.report_death(id, step);
+        }
+        if self.stopping.has(id) {
+            return;
+        }
+        if has_result && !is_on(Bug::UndoesResults) {
+            self.undo.forget(id);
+            self.doubts.settle_undo(id);
+        } else if grant.is_some() && !self.workflows.is_closing(id) {
+            let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
+            self.undo_next(id, ClusterTime::NEVER, pause, step);
+        }
+        self.go_on_closing(id, step);
+        self.follow_undo(id, step);
+    }
+}
+
+/// Returns the refusal of a decision about an attempt that is not the current one.
+fn elsewhere(record: &Record) -> Refused {
+    Refused::Conflict { current: Revision(record.grant().map_or(0, |grant| grant.fence.0)) }
+}
+
+fn judged(task: TaskId, fence: Fence, recorded: bool, step: &mut Step<'_>) {
+    step.changes.push(ClusterChange::Judged { task, fence, recorded });
+}

@@ -1,0 +1,82 @@
+//! The time at which the record of an ended task goes.
+//!
+//! A record expires after its `keep` time. If its submitter has chosen none, a dead task only loses its once key then,
+//! and its record is **retained for replay** (D46). The stored flag for this is [`Options::is_lingering`]. Retained and
+//! acknowledged records are evicted when space is short.
+
+use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
+use crate::tasks::{Record, Removal, Tasks};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Options, TaskStage};
+
+impl Tasks {
+    /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
+    /// tasks wait for the end of a task and have not been told of it.
+    pub(crate) fn expire_one(&mut self, time: ClusterTime) -> bool {
+        let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
+        let Some(&(_, id)) = first else { return false };
+        // Most tasks are done, and this spares them the unpacking of their records.
+        let may_be_needed = self.stage(id) != Some(TaskStage::Done) || self.serves_dead_follower(id);
+        if may_be_needed && self.may_retain_for_replay(&self.records[&id].record()) {
+            self.retain_for_replay(id);
+        } else {
+            self.pin_replay(id);
+            self.remove(id, Removal::Expiry);
+        }
+        true
+    }
+
+    /// Returns the task whose record must give way next, if all other data takes so many bytes.
+    pub fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        // Acknowledged results fill up to a half, and must not push out the failures of the night.
+        let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
+        let retained = self.queues.first_retained().filter(|_| is_short());
+        self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room))
+    }
+
+    /// Removes a limited number of records, if room is short.
+    pub fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
+        if self.next_to_give_way(quota, others).is_none() {
+            return;
+        }
+        // Without a margin, each further write would cause an `Expire`.
+        let margin = quota.0 / 64;
+        let mut steps = 0;
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
+            let record = self.remove(id, Removal::Room).expect("it was chosen because it may be removed");
+            self.spend_key(&record, now);
+            // Steps are removed later, so the sums do not show yet what they free.
+            steps += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
+            if steps > margin {
+                break;
+            }
+        }
+    }
+
+    /// Returns the time at which a record expires, if it is or will be retained for replay.
+    pub(in crate::tasks) fn retained_until(&self, record: &Record) -> Option<ClusterTime> {
+        let end = record.end()?;
+        if record.options.is_retained_for_replay() {
+            return Some(end);
+        }
+        self.may_retain_for_replay(record).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
+    }
+
+    fn may_retain_for_replay(&self, record: &Record) -> bool {
+        let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
+        let is_needed = awaits_replay || self.serves_dead_follower(record.id());
+        let is_standard = || record.spec().keep == STANDARD_KEEP && !record.options.unpack().has_chosen_keep;
+        self.version >= Version::V9 && is_needed && !record.options.is_retained_for_replay() && is_standard()
+    }
+
+    fn retain_for_replay(&mut self, id: TaskId) {
+        self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
+        let record = self.records[&id].clone().into_record();
+        self.lineages.add_alias(&record);
+        if let Some(key) = &record.spec().once_key {
+            self.records.free_key(key);
+        }
+    }
+}

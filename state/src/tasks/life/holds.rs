@@ -1,0 +1,67 @@
+//! The answer to "may this task start?".
+
+use crate::ClusterChange;
+use crate::mutants::{Bug, is_on};
+use crate::tasks::{Record, Tasks};
+use crate::types::TaskId;
+
+/// A reason why a pending task gets no grant, although its time has come.
+///
+/// A task whose last attempt is stopping or being undone needs none: it is pending until
+/// [`NEVER`](crate::types::ClusterTime::NEVER).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::tasks) enum Hold {
+    /// It waits for its start, or for other tasks.
+    Plan,
+    /// It waits for an operator, because a lost cluster may have run it.
+    Doubt,
+    /// It sleeps until one of its steps has ended.
+    Sleep,
+    /// It waits for the permits of its limits.
+    Permit,
+    /// Its job lets no further member start. It stays queued, because the master passes over the queues of such a job.
+    Job,
+}
+
+impl Tasks {
+    /// Returns the first reason why a pending task may not start.
+    pub(in crate::tasks) fn hold(&self, id: TaskId) -> Option<Hold> {
+        if self.plans.holds_back(id) {
+            Some(Hold::Plan)
+        } else if self.doubts.is_held(id) {
+            Some(Hold::Doubt)
+        } else if self.workflows.is_asleep(id) {
+            Some(Hold::Sleep)
+        } else if self.permits.holds_back(id) {
+            Some(Hold::Permit)
+        } else {
+            self.jobs.holds_back(id).then_some(Hold::Job)
+        }
+    }
+
+    /// Returns true if a task must neither have permits nor wait for them, because it could not use them.
+    pub(in crate::tasks) fn is_set_aside(&self, id: TaskId) -> bool {
+        matches!(self.hold(id), Some(Hold::Plan | Hold::Doubt | Hold::Sleep))
+    }
+
+    /// Puts a pending task where its holds want it: aside, in the lines of its limits, or in a queue of the master.
+    pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
+        let id = task.id();
+        if !self.is_set_aside(id) {
+            self.permits.take_up(id, (task.attempts > 0).then(|| task.not_before()));
+        } else if !(is_on(Bug::SleepsWithPermits) && self.workflows.is_asleep(id)) {
+            self.permits.set_aside(id);
+        }
+        let is_queued = matches!(self.hold(id), None | Some(Hold::Job));
+        if !self.queues.set_queued(task, is_queued) {
+            return None;
+        }
+        // The master reads the queues for first attempts itself, and has a copy of each other task.
+        match (task.attempts, is_queued) {
+            (0, true) => Some(ClusterChange::Due(id)),
+            (0, false) => None,
+            (_, true) => Some(ClusterChange::Readmitted(Box::new(task.for_master(&self.runners)))),
+            (_, false) => Some(ClusterChange::HeldBack(id)),
+        }
+    }
+}

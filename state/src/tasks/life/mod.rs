@@ -1,0 +1,142 @@
+//! The life of a task. `docs/internals/architecture.md` has its diagram.
+//!
+//! | module | decides |
+//! |---|---|
+//! | `submission` | if a task is recorded |
+//! | `holds` | if it may start |
+//! | `attempts` | its grants, their outcomes, and its end |
+//! | `replays` | which dead tasks run again, and in which order |
+//! | `reruns` | what a replay or the retry of a job inherits |
+//! | `resubmissions` | which new task makes a replay needless |
+//! | `depths` | when it moves below a task that waits for it |
+//! | `retention` | if its record may be removed |
+//! | `expiry` | when its record is removed |
+//! | `purges` | which tasks an operator ends or removes together |
+//!
+//! This file has the two functions that move a task between the `queues`: [`Tasks::transit`] if its state changes, and
+//! [`Tasks::settle`] if a feature has changed its table.
+//!
+//! # Invariants
+//!
+//! * The queue of a task follows from its record, its holds and its retention reasons. So a snapshot stores no queue.
+
+mod attempts;
+mod depths;
+mod expiry;
+pub(super) mod holds;
+pub(super) mod losses;
+pub(super) mod purges;
+pub(super) mod queues;
+mod replay_marks;
+pub(super) mod replays;
+mod reruns;
+mod resubmissions;
+pub(super) mod retention;
+pub(super) mod returned;
+pub(super) mod submission;
+pub(super) mod waiting;
+
+use super::{Record, Removal, Tasks};
+use crate::types::{ClusterTime, TaskId};
+use crate::{ClusterChange, TaskStage, TaskState};
+
+impl Tasks {
+    /// Moves a task to the queue that its holds or its retention reasons allow. Returns the change for the master,
+    /// which needs none about a task that is new, restored or has ended.
+    pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
+        let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
+        let Some(end) = record.end() else { return self.settle_pending(&record) };
+        if self.may_remove(id, Removal::Expiry) {
+            self.queues.enter(&record);
+        } else {
+            self.queues.keep(end, id);
+        }
+        None
+    }
+
+    /// Gives a task another state. The caller has opened its record and changed the rest of it, and tells the master.
+    fn transit(&mut self, id: TaskId, state: TaskState) {
+        self.collect_ending(id, &state);
+        let stage = state.stage();
+        let (end, is_replayable) = self.records.set_state(id, state, self.version, |record, old| {
+            self.queues.leave(record, old);
+            if old.stage() == TaskStage::Assigned || stage.is_final() {
+                self.reports.end_attempt(id, stage);
+            }
+            if let Some(grant) = record.grant() {
+                self.queues.enter(record);
+                self.permits.on_start(id, grant.since);
+            } else if stage.is_final() {
+                self.doubts.settle(id, &record.spec().kind);
+            }
+            (record.end(), record.is_replayable(self.version))
+        });
+        self.follow_member(id);
+        if let Some(end) = end {
+            if is_replayable {
+                self.keep_unmet(id);
+            }
+            self.plans.remove(id);
+            self.close(id, end, is_replayable);
+        } else if stage == TaskStage::Pending {
+            // Each attempt needs its own permits, but a stopping one still uses them (D14).
+            if !self.stopping.has(id) && !self.is_set_aside(id) {
+                self.permits.set_aside(id);
+            }
+            self.settle(id);
+        }
+    }
+
+    /// Gives a pending task the time of its next attempt, after the last one has stopped, was undone or has paused.
+    /// Returns the change for the master, unless a hold hides the task.
+    pub(super) fn resume_at(&mut self, id: TaskId, not_before: ClusterTime) -> Option<ClusterChange> {
+        self.records.open(id, None).expect("the task is pending");
+        self.transit(id, TaskState::Pending { not_before });
+        let is_queued = self.queues.returned().contains(&id);
+        is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master(&self.runners))))
+    }
+
+    /// Frees what an ended task has held, unless its attempt is stopping. Its record expires at `end`.
+    pub(super) fn close(&mut self, id: TaskId, end: ClusterTime, is_replayable: bool) {
+        if self.stopping.has(id) {
+            return;
+        }
+        if self.workflows.is_closing(id) {
+            // The children of its undo tasks may need the permits. `end_closing` frees the rest.
+            self.permits.reserve_key(id, true);
+            return self.permits.on_end(id, true);
+        }
+        self.free_record_and_followers(id, end);
+        self.permits.on_end(id, is_replayable || self.jobs.has(id));
+    }
+
+    pub(super) fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {
+        if self.may_remove(id, Removal::Expiry) {
+            self.queues.expire_at(end, id);
+        }
+        self.plans.on_end(id);
+        self.pins.on_end(id);
+    }
+
+    /// Changes a record in a way that may give it another place in its queue.
+    pub(super) fn requeue(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
+        self.records.edit(id, |record| {
+            match record.end() {
+                Some(end) => self.queues.keep(end, id),
+                None => self.queues.leave(record, record.state()),
+            }
+            change(record);
+            self.queues.enter(record);
+        });
+        self.settle(id);
+    }
+
+    /// Adds a new or restored record, before any feature knows it. Returns false if its once key was taken.
+    pub(super) fn enter(&mut self, record: Record) -> bool {
+        self.join_line(&record);
+        self.lineages.add_alias(&record);
+        self.dead_hooks.note(&record);
+        self.queues.enter(&record);
+        self.records.add(record)
+    }
+}

@@ -1,0 +1,115 @@
+//! Orders of an operator that end or remove many tasks, a limited number at a time.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::attempts::Ender;
+use crate::bounds::{MAX_FORGOTTEN, check_size};
+use crate::mutants::{Bug, is_on};
+use crate::tasks::features::stopping::Process;
+use crate::tasks::records::record::kept_text;
+use crate::tasks::{Removal, Tasks};
+use crate::types::TaskId;
+use crate::{Answer, HistoryEvent, Refused, Step, TaskFilter, TaskStage, TaskState};
+
+/// A request to end waiting tasks and to remove their records soon.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Purge {
+    /// The conditions. The stages do not matter: only pending tasks are removed.
+    pub filter: TaskFilter,
+    /// Only tasks with greater ids than this.
+    pub after: TaskId,
+    /// Only tasks with smaller ids than this.
+    pub before: Option<TaskId>,
+    /// The reason, which is shown with the tasks until their records expire.
+    pub reason: String,
+}
+
+impl Tasks {
+    /// Cancels the first waiting tasks that meet the conditions, except for held ones, those with steps, which are
+    /// half done, and the undo tasks of steps with their replays. Their records expire soon.
+    pub(crate) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
+        purge.filter.check()?;
+        let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
+        if purge.before.is_some_and(|before| before.0 <= purge.after.0.saturating_add(1)) {
+            return Ok(Answer::Purged { count: 0, next: None });
+        }
+        let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
+        let (mut meant, mut last, mut count) = (Vec::new(), None, 0);
+        for (&id, stored) in visited {
+            last = Some(id);
+            count += 1;
+            let stage = stored.stage();
+            let is_waiting = stage == TaskStage::Pending && !self.doubts.is_held(id);
+            if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
+                let record = stored.record();
+                let undoes_steps = record.options.undoes_step()
+                    || self.undo.undone_by(id).is_some_and(|task| self.workflows.is_closing(task));
+                if !record.options.has_steps()
+                    && !undoes_steps
+                    && purge.filter.accepts(record.submitted(), &record.spec().kind)
+                {
+                    meant.push(id);
+                }
+            }
+        }
+        let reason = kept_text(&purge.reason);
+        let (needs, mut purged, mut next) = (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
+        let mut previous = None;
+        for id in meant {
+            if self.plans.has_removed_many(needs) {
+                next = previous;
+                break;
+            }
+            let record = self.records.open(id, None)?;
+            record.note(step.time, 0, HistoryEvent::Cancelled);
+            record.keep_for(Duration::ZERO);
+            self.end(
+                id,
+                None,
+                TaskState::Cancelled { reason: reason.clone(), at: step.time },
+                Ender::Cluster(Process::Over),
+                step,
+            );
+            previous = Some(id);
+            purged += 1;
+        }
+        Ok(Answer::Purged { count: purged, next })
+    }
+
+    /// Removes the records of the first done or cancelled tasks that meet the conditions, with their once keys.
+    pub(crate) fn remove_ended(&mut self, purge: &Purge) -> Result<Answer, Refused> {
+        purge.filter.check()?;
+        let later = self.records.range((Bound::Excluded(purge.after), Bound::Unbounded));
+        let visited = later.take_while(|(id, _)| purge.before.is_none_or(|before| **id < before)).take(PURGED_MAX);
+        let visited: Vec<_> = visited.collect();
+        let next = visited.last().filter(|_| visited.len() == PURGED_MAX).map(|(id, _)| **id);
+        let ended =
+            visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
+        let meant = ended.filter(|&&(&id, stored)| {
+            let record = stored.record();
+            purge.filter.accepts(record.submitted(), &record.spec().kind) && self.may_remove(id, Removal::CleanUp)
+        });
+        let meant: Vec<TaskId> = meant.map(|&(&id, _)| id).collect();
+        for &id in &meant {
+            self.remove(id, Removal::CleanUp);
+        }
+        Ok(Answer::Purged { count: meant.len() as u64, next })
+    }
+
+    /// Removes the records of those of these tasks that are dead, unless they are in use.
+    pub(crate) fn forget(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        let mut count = 0;
+        for &id in tasks {
+            let is_dead = self.stage(id).is_some_and(TaskStage::is_dead);
+            count += u64::from(is_dead && self.remove(id, Removal::Drop).is_some());
+        }
+        Ok(Answer::Count(count))
+    }
+}
+
+/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28).
+const PURGED_MAX: usize = 1_024;

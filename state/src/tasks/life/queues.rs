@@ -1,0 +1,126 @@
+//! The indexes in which the master and `Expire` find tasks. Only [`life`](super) changes them.
+
+use imbl::{OrdMap, OrdSet};
+
+use super::waiting::WaitingTasks;
+use crate::tasks::Record;
+use crate::types::{ClusterTime, SessionId, TaskId};
+use crate::{Resources, TaskState};
+
+/// The queues of all tasks. A task is in at most one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Queues {
+    waiting: WaitingTasks,
+    returned: OrdSet<TaskId>,
+    granted: OrdMap<SessionId, OrdSet<TaskId>>,
+    granted_resources: OrdMap<(SessionId, TaskId), Resources>,
+    expiring: OrdSet<(ClusterTime, TaskId)>,
+    /// The subset of them that is retained for replay.
+    retained: OrdSet<(ClusterTime, TaskId)>,
+}
+
+impl Queues {
+    /// Returns the tasks that wait for their first attempt.
+    pub(in crate::tasks) fn waiting(&self) -> &WaitingTasks {
+        &self.waiting
+    }
+
+    /// Returns the tasks that wait for a further attempt.
+    pub(in crate::tasks) fn returned(&self) -> &OrdSet<TaskId> {
+        &self.returned
+    }
+
+    /// Returns the assigned tasks, by the session of their worker.
+    pub(in crate::tasks) fn granted(&self) -> &OrdMap<SessionId, OrdSet<TaskId>> {
+        &self.granted
+    }
+
+    /// Returns the resources of those of them that have some.
+    pub(in crate::tasks) fn granted_resources(&self) -> &OrdMap<(SessionId, TaskId), Resources> {
+        &self.granted_resources
+    }
+
+    /// Returns the ended tasks whose records can expire, by that time.
+    pub(in crate::tasks) fn expiring(&self) -> &OrdSet<(ClusterTime, TaskId)> {
+        &self.expiring
+    }
+
+    /// Returns the task that has been retained for replay the longest, among the tasks that can expire.
+    pub(super) fn first_retained(&self) -> Option<TaskId> {
+        self.retained.get_min().map(|&(_, id)| id)
+    }
+
+    /// Returns true if the master finds this task in `waiting` or in `returned`.
+    pub(in crate::tasks) fn is_queued(&self, task: &Record) -> bool {
+        match task.attempts {
+            0 => self.waiting.queue(&task.requirements()).is_some_and(|queue| queue.contains(&task.place())),
+            _ => self.returned.contains(&task.id()),
+        }
+    }
+
+    /// Adds a task to the queue of its state.
+    pub(super) fn enter(&mut self, task: &Record) {
+        let id = task.id();
+        match (task.grant(), task.end()) {
+            (Some(grant), _) => {
+                // `entry` searches the map several times, so only a new session uses it.
+                match self.granted.get_mut(&grant.session) {
+                    Some(tasks) => tasks.insert(id),
+                    None => self.granted.entry(grant.session).or_default().insert(id),
+                };
+                if let Some(held) = task.options.resources() {
+                    self.granted_resources.insert((grant.session, id), held);
+                }
+            }
+            (None, Some(end)) => {
+                self.expire_at(end, id);
+                self.retained.extend(task.options.is_retained_for_replay().then_some((end, id)));
+            }
+            (None, None) if task.attempts > 0 => drop(self.returned.insert(id)),
+            (None, None) => self.waiting.insert(task),
+        }
+    }
+
+    /// Takes a task out of the queue of its old state, which was not final.
+    pub(super) fn leave(&mut self, task: &Record, old: &TaskState) {
+        let id = task.id();
+        if let TaskState::Assigned { session, .. } = *old {
+            self.granted_resources.remove(&(session, id));
+            if let Some(tasks) = self.granted.get_mut(&session) {
+                tasks.remove(&id);
+                if tasks.is_empty() {
+                    self.granted.remove(&session);
+                }
+            }
+        } else if task.attempts > u32::from(task.grant().is_some()) {
+            self.returned.remove(&id);
+        } else if !self.waiting.remove(task) {
+            self.waiting.remove_held_back(task);
+        }
+    }
+
+    /// Shows a pending task to the master, or hides it. Returns true if that is a change.
+    pub(super) fn set_queued(&mut self, task: &Record, is_queued: bool) -> bool {
+        if self.is_queued(task) == is_queued {
+            return false;
+        }
+        match (task.attempts, is_queued) {
+            (0, true) => self.waiting.release(task),
+            (0, false) => self.waiting.hold_back(task),
+            (_, true) => drop(self.returned.insert(task.id())),
+            (_, false) => drop(self.returned.remove(&task.id())),
+        }
+        true
+    }
+
+    /// Lets the record of an ended task expire at this time.
+    pub(super) fn expire_at(&mut self, end: ClusterTime, id: TaskId) {
+        self.expiring.insert((end, id));
+    }
+
+    /// Takes an ended task out of the queues, so that its record neither expires nor gives way.
+    pub(super) fn keep(&mut self, end: ClusterTime, id: TaskId) {
+        self.expiring.remove(&(end, id));
+        self.retained.remove(&(end, id));
+    }
+}

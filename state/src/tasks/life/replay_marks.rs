@@ -1,0 +1,61 @@
+//! Replays until cluster version 8, in which only the once key of a replay shows that its dead task was replayed.
+//!
+//! The record of the replay must therefore outlast that of the dead task.
+
+use std::time::Duration;
+
+use crate::tasks::definition::once_keys::REPLAY;
+use crate::tasks::{Removal, Tasks};
+use crate::types::TaskId;
+use crate::version::Version;
+use crate::{TaskDefinition, TaskStage, replay_key};
+
+impl Tasks {
+    /// Returns true if the once key of this task is the only sign that a stored dead task was replayed.
+    pub(in crate::tasks) fn marks_replay(&self, id: TaskId) -> bool {
+        self.marked_by(id).is_some_and(|dead| dead < id && self.records.contains_key(&dead))
+    }
+
+    /// Pins a record whose time has come, if it is the replay of a pinned task.
+    pub(super) fn pin_replay(&mut self, id: TaskId) {
+        // This spares most clusters the unpacking of the record.
+        if !self.pins.is_empty()
+            && let Some(follower) = self.marked_by(id).and_then(|dead| self.pins.first_follower(dead))
+        {
+            self.pin(follower, id);
+        }
+    }
+
+    /// Makes the next task of a member the replay of the old one, if the record of that one must stay.
+    pub(in crate::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
+        if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
+            return;
+        }
+        let key = replay_key(&next.spec.kind, old);
+        if !self.records.once_keys().contains_key(&*key) {
+            (next.spec.once_key, next.options.replay_of) = (Some(key), Some(old));
+        }
+    }
+
+    /// Gives a purged replay the `keep` time of its dead task back, and returns that time.
+    pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
+        let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
+        let keep = keep_of(self.marked_by(id)?)
+            .filter(|keep| keep_of(id) < Some(*keep) && self.stage(id) == Some(TaskStage::Cancelled))?;
+        self.requeue(id, |record| record.keep_for(keep));
+        Some(keep)
+    }
+
+    /// Turns the marks into links, when version 9 begins. Visits all once keys.
+    pub(in crate::tasks) fn link_marked_replays(&mut self) {
+        for (key, id) in self.records.once_keys().clone() {
+            if let Some(dead) = key.rsplit_once(REPLAY).and_then(|(kind, _)| self.named_by_replay(kind, &key)) {
+                self.link(dead, id);
+            }
+        }
+    }
+
+    fn marked_by(&self, id: TaskId) -> Option<TaskId> {
+        self.records.get(&id).filter(|_| self.version < Version::V9)?.record().options().replay_of
+    }
+}

@@ -1,0 +1,203 @@
+//! Replays of dead tasks, in the order of their dependencies (D45).
+//!
+//! A task that died while it waited for other tasks has a replay that waits for them again, or for their successors.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::answer::require;
+use crate::bounds::{MAX_FORGOTTEN, MAX_PAGE_BYTES, NEED_BYTES, check_size};
+use crate::numbered::{Numbered as _, numbered};
+use crate::tasks::Tasks;
+use crate::tasks::definition::owners::Owner;
+use crate::tasks::features::jobs::Allowance;
+use crate::types::TaskId;
+use crate::{Options, Parent, PlanView, RefusalCode, Refused, Step, Submitted, TaskChanges, TaskDefinition, TaskStage};
+
+numbered! {
+    /// A request to replay tasks, a limited number at a time.
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct Replay {
+        /// At most 1,024 tasks, in the order of their [origins](Options::origin). Each then comes after those that it needs.
+        pub tasks: Vec<TaskId>,
+        /// Their kinds, and those of their hooks. The client must be allowed to submit them.
+        pub kinds: BTreeSet<String>,
+        /// The way in which they were chosen.
+        pub choice: ReplayChoice,
+    } and {
+        /// The number of the tasks about which earlier answers have told.
+        1, V9 => pub answered: u32,
+        /// The new options.
+        2, V9 => pub changes: TaskChanges,
+        /// The first step that runs again, whatever its outcome was.
+        3, V9 => pub from_step: Option<String>,
+        /// The attempt that sends the request.
+        4, V9 => pub parent: Option<Parent>,
+        /// The header `traceparent` of the request.
+        5, V9 => pub trace: Option<String>,
+        /// Its header `tracestate`.
+        6, V9 => pub trace_state: Option<String>,
+        /// The beginning of all names that the client may use. A needed task of another kind counts as expired.
+        7, V9 => pub prefix: String,
+    }
+}
+
+/// The way in which the tasks for a replay were chosen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ReplayChoice {
+    /// The caller has named each task. It is replayed even if a task that it needs has no result and no replay.
+    Named,
+    /// Likewise, but children and closing tasks are left out instead of being refused, and so are tasks that need them.
+    Listed,
+    /// The tasks meet conditions. Each that needs a task without a result and without a replay is left out, too.
+    Found,
+}
+
+/// The result of replaying one task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Replayed {
+    /// The task that replays it.
+    Submitted(Submitted),
+    /// It was left out, because it needs this task, which has no result and no replay.
+    Needs(TaskId),
+    /// It was left out, because it is a child of this task.
+    Child(TaskId),
+    /// It was left out, because its children or its undo tasks have not ended.
+    Closing,
+    /// The task that replays it, and a needed task without whose result that one runs.
+    Without(Submitted, TaskId),
+}
+
+impl Replayed {
+    /// Returns the result for a replay that may lack the result of a needed task.
+    #[must_use]
+    pub fn new(replay: Submitted, lacks: Option<TaskId>) -> Self {
+        lacks.map_or(Self::Submitted(replay), |need| Self::Without(replay, need))
+    }
+}
+
+impl Replay {
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        20 + 10 * self.tasks.len() + self.kinds.iter().map(|kind| 5 + kind.len()).sum::<usize>() + self.fields_size()
+    }
+}
+
+impl Tasks {
+    /// Replays the next tasks of a request. It is refused only if the first of them is, or if a named one cannot be replayed.
+    pub(crate) fn replay(
+        &mut self,
+        request: &Replay,
+        allowance: Allowance<'_>,
+        step: &mut Step<'_>,
+    ) -> Result<Vec<Replayed>, Refused> {
+        request.check_known()?;
+        request.changes.check()?;
+        check_size(request.tasks.len(), MAX_FORGOTTEN)?;
+        let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
+        tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
+        let (mut room, mut share) = (allowance.quota.left(allowance.taken), allowance.share);
+        let (mut results, mut work) = (Vec::new(), 0);
+        for &dead in tasks {
+            let unmet = self.unmet_of(dead).unwrap_or_default();
+            work += NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
+            let result = match self.replay_of(dead, &unmet, request) {
+                Ok((task, lacks)) => {
+                    work += task.size() + self.workflows.bytes_of(dead);
+                    let fits = self.check_ceiling(&task, allowance.ceilings);
+                    fits.and_then(|()| {
+                        self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
+                    })
+                    .map(|replay| Replayed::new(replay, lacks))
+                }
+                Err(instead) => Ok(instead),
+            };
+            match result {
+                Ok(result) => results.push(result),
+                Err(refused) if results.is_empty() => return Err(refused),
+                Err(_) => break,
+            }
+            // A longer step would delay heartbeats (F28).
+            if work > MAX_PAGE_BYTES {
+                break;
+            }
+        }
+        Ok(results)
+    }
+
+    fn check_replay(&self, dead: TaskId, request: &Replay) -> Result<(), Refused> {
+        let is_allowed = self.kind_of(dead).is_some_and(|kind| request.kinds.contains(&kind));
+        require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;
+        require(self.stays_within(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
+        if request.choice == ReplayChoice::Named {
+            self.check_independent(dead)?;
+        }
+        request.from_step.as_ref().map_or(Ok(()), |name| self.check_first_step(dead, name))
+    }
+
+    /// Returns true if the client may use the limits of a task, its hook, and the schedule or the job whose hook it is.
+    fn stays_within(&self, task: TaskId, request: &Replay) -> bool {
+        let record = self.records[&task].record();
+        let (own, hook) = (self.permits.named_by(task), record.options.on_failure());
+        let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own]);
+        let owners = record.options.hook_for().into_iter().flat_map(|notice| notice.names());
+        let mut names = limits.flat_map(|it| it.names.iter().chain(&it.one_per)).chain(owners);
+        names.all(|name| name.starts_with(&request.prefix))
+            && hook.iter().all(|hook| request.kinds.contains(&hook.task.spec.kind))
+    }
+
+    /// Returns the replay of a task and a needed task that it lacks, or the reason why it gets no new one.
+    fn replay_of(
+        &self,
+        dead: TaskId,
+        unmet: &PlanView,
+        request: &Replay,
+    ) -> Result<(TaskDefinition, Option<TaskId>), Replayed> {
+        if let Some(task) = self.lineages.successor(dead) {
+            return Err(Replayed::Submitted(Submitted { task, fresh: false }));
+        }
+        if let Some(parent) = self.jobs.parent_of(dead) {
+            return Err(Replayed::Child(parent));
+        }
+        if self.workflows.is_closing(dead) {
+            return Err(Replayed::Closing);
+        }
+        let mut task = self.repetition_of(dead, Owner::Work, &request.changes).into_replay(dead);
+        let (after, lacks) = self.awaited_again(unmet, request)?;
+        (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
+        let (from_step, trace, trace_state) =
+            (request.from_step.clone(), request.trace.clone(), request.trace_state.clone());
+        task.options = Options { from_step, trace, trace_state, parent: request.parent, ..task.options };
+        Ok((task, lacks))
+    }
+
+    /// Returns the tasks for which a replay waits instead of these, and the first one whose result it lacks.
+    fn awaited_again(
+        &self,
+        unmet: &PlanView,
+        request: &Replay,
+    ) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Replayed> {
+        let is_obstacle = |need: TaskId| match request.choice {
+            ReplayChoice::Named => false,
+            ReplayChoice::Listed => request.tasks.contains(&need),
+            ReplayChoice::Found => true,
+        };
+        let (mut after, mut lacks) = (BTreeSet::new(), None);
+        for &need in &unmet.after {
+            let is_visible = self.kind_of(need).is_some_and(|kind| kind.starts_with(&request.prefix));
+            let end = if is_visible { self.last_of_lineage(need) } else { (need, None) };
+            match end {
+                (_, Some(TaskStage::Done)) => {}
+                // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
+                (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
+                _ if unmet.any_end => {}
+                (last, _) if is_obstacle(last) => return Err(Replayed::Needs(last)),
+                (last, _) => lacks = lacks.or(Some(last)),
+            }
+        }
+        Ok((after, lacks))
+    }
+}

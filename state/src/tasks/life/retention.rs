@@ -1,0 +1,104 @@
+//! Retention: the reasons why the record of a finished task may not be removed yet.
+//!
+//! # Invariants
+//!
+//! * Only [`Tasks::remove`] removes a record, and only that of an ended task.
+
+use crate::TaskStage;
+use crate::tasks::{Record, Tasks};
+use crate::types::TaskId;
+use crate::version::Version;
+
+/// A reason why the record of an ended task is still needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RetentionReason {
+    /// Its last attempt may still run.
+    Stopping,
+    /// Its children or its undo tasks have not ended.
+    Closing,
+    /// It is the present task of a member of a job.
+    Job,
+    /// A task that follows it, or its hook, may read its outcome (D30, N8).
+    Pin,
+    /// A task that follows it has not been told of its end.
+    UntoldFollower,
+    /// Only its replay can make up for the failed undo of a step.
+    FailedUndo,
+    /// A dead task has waited for it, and the replay of that task needs to know how its work has gone on.
+    DeadFollower,
+    /// Its once key is the only sign that a stored task was replayed. Only until cluster version 8.
+    ReplayMark,
+}
+
+/// A cause for the removal of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::tasks) enum Removal {
+    /// Its time has come.
+    Expiry,
+    /// Room is short.
+    Room,
+    /// Its job is removed, or its member has a new task.
+    Discard,
+    /// An operator drops a dead task.
+    Drop,
+    /// An operator removes done and cancelled tasks.
+    CleanUp,
+    /// An operator erases the task.
+    Erase,
+}
+
+impl Removal {
+    /// Returns the retention reasons that prevent this removal.
+    const fn prevented_by(self) -> &'static [RetentionReason] {
+        use RetentionReason::*;
+        match self {
+            Self::Expiry => &[Stopping, Closing, Job, Pin],
+            Self::Room | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            Self::Discard => &[Pin, DeadFollower, ReplayMark],
+            Self::Drop => &[Stopping, Closing, Job],
+            Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark],
+        }
+    }
+}
+
+impl Tasks {
+    /// Returns true if this cause may remove the record of an ended task.
+    pub(in crate::tasks) fn may_remove(&self, id: TaskId, cause: Removal) -> bool {
+        !cause.prevented_by().iter().any(|reason| match reason {
+            RetentionReason::Stopping => self.stopping.has(id),
+            RetentionReason::Closing => self.workflows.is_closing(id),
+            RetentionReason::Job => self.jobs.has(id),
+            RetentionReason::Pin => self.pins.has(id),
+            RetentionReason::UntoldFollower => self.plans.has_followers(id),
+            RetentionReason::FailedUndo => self.workflows.is_failed_undo(id),
+            RetentionReason::DeadFollower => self.serves_dead_follower(id),
+            RetentionReason::ReplayMark => self.marks_replay(id),
+        })
+    }
+
+    /// Returns true if a dead task has waited for this one, which is done or runs again.
+    pub(super) fn serves_dead_follower(&self, id: TaskId) -> bool {
+        let has_gone_on = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
+        self.version >= Version::V9 && self.unmet.names(id) && has_gone_on()
+    }
+
+    /// Removes the record of an ended task with its rows in all tables, unless a retention reason prevents it.
+    pub(in crate::tasks) fn remove(&mut self, id: TaskId, cause: Removal) -> Option<Record> {
+        if !self.may_remove(id, cause) {
+            return None;
+        }
+        let record = self.records.erase(id);
+        self.queues.keep(record.end().expect("only an ended task is removed"), id);
+        self.lineages.forget(&record);
+        self.permits.forget(id);
+        self.acknowledged.forget(id);
+        self.unmet.forget(id);
+        self.dead_hooks.forget(id);
+        self.doubts.forget(id);
+        self.runners.forget(id);
+        self.reports.forget(id);
+        self.workflows.forget(id);
+        self.leave_line(&record);
+        Some(record)
+    }
+}

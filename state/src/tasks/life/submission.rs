@@ -1,0 +1,189 @@
+//! The beginning of a task: the checks of a submission, and the new record.
+
+use std::collections::BTreeMap;
+
+use crate::bounds::{Share, check_batch, full};
+use crate::compat;
+use crate::tasks::{Record, Tasks, definition};
+use crate::types::TaskId;
+use crate::{ClusterChange, PackedOptions, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec};
+
+/// Tasks that are recorded together, with the plans and options of some of them by their places.
+#[derive(Clone, Copy, Debug)]
+pub struct Submission<'a> {
+    /// The tasks, in order.
+    pub tasks: &'a [TaskSpec],
+    /// The plans of those that have one, by index.
+    pub plans: &'a BTreeMap<u32, TaskPlan>,
+    /// The options of those that have any, by index.
+    pub options: &'a BTreeMap<u32, PackedOptions>,
+}
+
+impl Submission<'_> {
+    #[doc(hidden)]
+    pub const NONE: Submission<'static> = Submission { tasks: &[], plans: &BTreeMap::new(), options: &BTreeMap::new() };
+}
+
+impl Tasks {
+    /// Records all of these tasks or none. `room` is the number of bytes that may be added, and `share` is that of all
+    /// tasks.
+    pub(crate) fn submit(
+        &mut self,
+        submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
+        room: u64,
+        share: Share,
+        step: &mut Step<'_>,
+    ) -> Result<Vec<Submitted>, Refused> {
+        let replayed =
+            Vec::from_iter((0..).zip(specs).filter_map(|(place, spec)| Some((place, self.replayed_by(spec)?))));
+        self.check_submission(submission, &replayed, room, share)?;
+        Ok((0..)
+            .zip(specs)
+            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
+            .collect())
+    }
+
+    /// Does the same for one task that the state has made, unless its kind is draining. `replayed` is the dead task
+    /// that it replays.
+    pub(in crate::tasks) fn submit_one(
+        &mut self,
+        TaskDefinition { spec, plan, options }: TaskDefinition,
+        replayed: Option<TaskId>,
+        pauses: &Pauses,
+        (room, share): (&mut u64, &mut Share),
+        step: &mut Step<'_>,
+    ) -> Result<Submitted, Refused> {
+        let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
+        let (before, specs) = (self.bytes(), [spec]);
+        pauses.check_submission(&specs, self)?;
+        let submission = Submission { tasks: &specs, plans: &plans, options: &options };
+        self.check_submission(submission, replayed.map(|dead| (0, dead)).as_slice(), *room, *share)?;
+        let submitted = self.record_after(replayed, &specs[0], plans.get(&0), options.get(&0), step);
+        let added = self.bytes().saturating_sub(before);
+        (*room, *share) = (room.saturating_sub(added), share.with(added));
+        Ok(submitted)
+    }
+
+    /// Refuses tasks that are invalid or do not fit. `replayed` has the places of the replays, with their dead tasks.
+    fn check_submission(
+        &self,
+        submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
+        replayed: &[(u32, TaskId)],
+        room: u64,
+        share: Share,
+    ) -> Result<(), Refused> {
+        check_batch(specs)?;
+        self.check_plans(specs, plans)?;
+        self.check_replays(replayed)?;
+        options.values().try_for_each(PackedOptions::check)?;
+        if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
+            return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
+        }
+        for (place, options) in options {
+            definition::check_no_claims(options)?;
+            definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
+            if let Some(name) = options.first_step() {
+                let &(_, dead) = replayed.iter().find(|(at, _)| at == place).ok_or(Refused::NotFound)?;
+                self.check_first_step(dead, name)?;
+            }
+        }
+        let fresh = self.weight_of(submission);
+        if !share.has_room(fresh) {
+            let (taken, ended) = (share.in_words(), self.queues.expiring().len());
+            return Err(Refused::Quota(format!(
+                "the cluster is full: tasks and the once keys of counters take {taken}, and {ended} of the tasks have \
+                 ended; keep tasks for a shorter time, or set a higher quota"
+            )));
+        }
+        if fresh > room {
+            return Err(full());
+        }
+        Ok(())
+    }
+
+    /// Returns true if no once key leads from this task to a recorded one.
+    pub(crate) fn is_fresh(&self, spec: &TaskSpec) -> bool {
+        self.earlier(spec).is_none()
+    }
+
+    /// Returns the task with the once key of this one, or the successor of the task that it would replay.
+    pub(crate) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
+        let key = spec.once_key.as_deref()?;
+        self.records
+            .once_keys()
+            .get(key)
+            .copied()
+            .or_else(|| self.lineages.successor(self.named_by_replay(&spec.kind, key)?))
+    }
+
+    /// Records a task that has passed its checks, unless its once key is taken.
+    pub(in crate::tasks) fn record(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: Option<&PackedOptions>,
+        step: &mut Step<'_>,
+    ) -> Submitted {
+        self.record_after(self.replayed_by(spec), spec, plan, options, step)
+    }
+
+    /// Does the same for a caller that knows which dead task it replays, if any.
+    fn record_after(
+        &mut self,
+        replayed: Option<TaskId>,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        options: Option<&PackedOptions>,
+        step: &mut Step<'_>,
+    ) -> Submitted {
+        if let Some(task) = self.earlier(spec) {
+            return Submitted { task, fresh: false };
+        }
+        let (spec, options) = compat::recorded(spec, options, self.version);
+        let task = match replayed {
+            Some(dead) => self.record_replay(dead, spec.into_owned(), plan, &options, step),
+            None => self.record_first(&spec, plan, options, step),
+        };
+        Submitted { task, fresh: true }
+    }
+
+    /// Records a task that repeats no other.
+    fn record_first(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        mut options: PackedOptions,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        self.renew_keys(spec, &mut options);
+        let (doubt, superseded) = (self.doubt_of_new(spec, &options), self.superseded_by(spec));
+        let id = self.create(spec, plan, options, step);
+        if let Some(old) = superseded {
+            self.link(old, id);
+        }
+        if let Some(doubt) = doubt {
+            self.add_doubt(id, doubt);
+        }
+        id
+    }
+
+    /// Adds the record, the plan and the limits of a task with the next id.
+    pub(super) fn create(
+        &mut self,
+        spec: &TaskSpec,
+        plan: Option<&TaskPlan>,
+        mut options: PackedOptions,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let id = self.records.last_id().next();
+        self.records.advance_to(id);
+        self.inherit_depth(&spec.kind, &mut options);
+        self.enter(Record::new(id, spec, options, step.grant(), step.time));
+        step.changes.push(ClusterChange::Submitted(id));
+        if let Some(plan) = plan {
+            self.plan(id, plan, step.time);
+            self.add_limits(id, &plan.limits, spec.priority);
+        }
+        id
+    }
+}

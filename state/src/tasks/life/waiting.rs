@@ -1,0 +1,454 @@
+//! The tasks that wait for their first attempt, by what they need from a worker.
+//!
+//! The master places tasks from a copy of these queues. The copy shares its memory with the original, so it costs
+//! nothing, and a new master begins at once, however many tasks wait.
+//!
+//! Tasks that their plan holds back are in no queue, but the memory of their queues counts already. So their release
+//! takes no more room than their submission.
+//!
+//! # Invariants
+//!
+//! * A queue contains exactly the pending tasks with its requirements that have had no attempt and are not held back.
+//!   No queue is empty.
+//! * Tasks of one queue are ordered by priority, then by age.
+//! * `bytes` is the sum of [`Requirements::bytes`] over the requirements of all tasks, whether they are in a queue or
+//!   held back.
+
+mod blocked;
+mod queue;
+mod slot_bound;
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use self::blocked::BlockedTasks;
+pub use self::queue::{Place, Queue};
+use self::slot_bound::SlotBound;
+use crate::tasks::features::limits::permits::{Contests, Permits};
+use crate::tasks::features::plans::Plans;
+use crate::tasks::records::record::Record;
+use crate::types::{JobId, TaskId};
+use crate::version::Version;
+use crate::{Delivery, Depth, Pauses, Requirements, TaskSpec, WorkerOffer};
+
+/// The queues of the tasks that wait for their first attempt.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct WaitingTasks {
+    /// The requirements are shared, because each change copies a node of these maps while the master has the old one.
+    queues: OrdMap<Arc<Requirements>, Queue>,
+    /// The numbers of tasks that are held back, by requirements. No number is zero.
+    held_back: OrdMap<Arc<Requirements>, u64>,
+    /// The requirements of the queues of hooks.
+    hooks: OrdSet<Arc<Requirements>>,
+    len: usize,
+    /// The number of queues whose tasks ask for resources.
+    with_resources: usize,
+    /// The number of queues with a tenant.
+    with_tenant: usize,
+    /// The number of tasks in the queues with resources and a time limit.
+    with_time_limit: usize,
+    bytes: u64,
+    /// The orders to start no attempts. Only the master's copy has them.
+    pauses: Pauses,
+    /// The room of the jobs that have a limit or a stop. Only the master's copy has it.
+    jobs: OrdMap<JobId, i64>,
+    /// The version of the cluster. Only the master's copy has it.
+    version: Version,
+    slot_bound: SlotBound,
+    /// The tasks without permits whose requirements are blocked. Only the master's copy has them.
+    blocked: BlockedTasks,
+    /// The contested limits. Only the master's copy has them.
+    contests: Option<Arc<Contests>>,
+}
+
+impl WaitingTasks {
+    /// Adds a task.
+    pub(super) fn insert(&mut self, task: &Record) {
+        let (requirements, place) = (task.requirements(), task.place());
+        let bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
+        if requirements.depth == Depth::HOOK {
+            self.hooks.insert(Arc::new(requirements.clone()));
+        }
+        let has_resources = !requirements.resources.is_empty();
+        let (has_tenant, limit) = (!requirements.tenant.is_empty(), requirements.time_limit(task.spec()));
+        let queue = match self.queues.get_mut(&requirements) {
+            Some(queue) => queue,
+            None => self.queues.entry(Arc::new(requirements)).or_default(),
+        };
+        self.with_resources += usize::from(has_resources && queue.is_empty());
+        self.bytes += if queue.is_empty() { bytes } else { 0 };
+        self.with_tenant += usize::from(has_tenant && queue.is_empty());
+        let is_new = queue.insert(place, limit);
+        self.len += usize::from(is_new);
+        self.with_time_limit += usize::from(is_new && limit.is_some());
+        if task.spec().delivery == Delivery::AtMostOnce {
+            self.slot_bound.at_most_once.insert(place.1);
+        }
+    }
+
+    /// Removes a task. Returns true if it was in its queue.
+    pub(super) fn remove(&mut self, task: &Record) -> bool {
+        let requirements = task.requirements();
+        let Some(queue) = self.queues.get_mut(&requirements) else { return false };
+        let (limit, was_there) = (queue.time_limit(task.place()), queue.remove(task.place()));
+        self.with_time_limit -= usize::from(was_there && limit.is_some());
+        self.len -= usize::from(was_there);
+        if task.spec().delivery == Delivery::AtMostOnce {
+            self.slot_bound.at_most_once.remove(&task.place().1);
+        }
+        if queue.is_empty() {
+            self.queues.remove(&requirements);
+            if requirements.depth == Depth::HOOK {
+                self.hooks.remove(&requirements);
+            }
+            self.with_resources -= usize::from(!requirements.resources.is_empty());
+            self.with_tenant -= usize::from(!requirements.tenant.is_empty());
+            self.bytes -= if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
+        }
+        was_there
+    }
+
+    /// Takes a task out of its queue until it is released.
+    pub(super) fn hold_back(&mut self, task: &Record) {
+        *self.held_back.entry(Arc::new(task.requirements())).or_default() += 1;
+        self.remove(task);
+    }
+
+    /// Adds a task that was held back to its queue.
+    pub(super) fn release(&mut self, task: &Record) {
+        self.insert(task);
+        self.remove_held_back(task);
+    }
+
+    /// Removes a task that is held back.
+    pub(super) fn remove_held_back(&mut self, task: &Record) {
+        let requirements = task.requirements();
+        let Some(count) = self.held_back.get_mut(&requirements) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.held_back.remove(&requirements);
+            self.bytes -= if self.queues.contains_key(&requirements) { 0 } else { requirements.bytes() };
+        }
+    }
+
+    /// Returns true if a task in the queues asks for resources.
+    pub fn has_resources(&self) -> bool {
+        self.with_resources > 0
+    }
+
+    /// Returns true if a task in the queues has resources and a time limit.
+    pub fn has_time_limits(&self) -> bool {
+        self.with_time_limit > 0
+    }
+
+    /// Returns true if a task in the queues has a tenant.
+    pub fn has_tenants(&self) -> bool {
+        self.with_tenant > 0
+    }
+
+    /// Returns true if a hook is in the queues.
+    pub fn has_hooks(&self) -> bool {
+        !self.hooks.is_empty()
+    }
+
+    /// Returns the queues of hooks.
+    pub fn hooks(&self) -> impl Iterator<Item = (&Requirements, &Queue)> {
+        self.hooks.iter().map(|requirements| (&**requirements, &self.queues[requirements]))
+    }
+
+    /// Returns true if any task is held back.
+    pub fn has_held_back(&self) -> bool {
+        !self.held_back.is_empty()
+    }
+
+    /// Returns the number of tasks in all queues.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns true if no task waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the memory of all queues without their tasks, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the memory of the queues that these new tasks add, without the tasks, in bytes.
+    pub(in crate::tasks) fn bytes_of_new<'a>(&self, specs: impl Iterator<Item = &'a TaskSpec>) -> u64 {
+        let mut added = Vec::new();
+        let mut last = None;
+        for spec in specs {
+            // Most tasks of a submission need the same, and a comparison is cheaper than a copy.
+            let parts = (&spec.kind, &spec.needs, spec.retries == 0);
+            if last.replace(parts) == Some(parts) {
+                continue;
+            }
+            let requirements = Requirements::of(spec);
+            if !self.queues.contains_key(&requirements) && !self.held_back.contains_key(&requirements) {
+                added.push(requirements);
+            }
+        }
+        added.sort_unstable();
+        added.dedup();
+        added.iter().map(Requirements::bytes).sum()
+    }
+
+    /// Returns the ids of the tasks in all queues.
+    #[inline]
+    pub fn ids(&self) -> impl Iterator<Item = TaskId> {
+        self.queues.values().flat_map(|queue| queue.iter()).map(|(_, task)| *task)
+    }
+
+    /// Returns the queues of the kinds that begin with the prefix.
+    pub(in crate::tasks) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a Requirements, &'a OrdSet<Place>)> {
+        let later = self.queues.range::<_, Requirements>(Requirements::first_with((prefix, None))..);
+        later
+            .map(|(requirements, queue)| (&**requirements, &**queue))
+            .take_while(move |(requirements, _)| requirements.kind.starts_with(prefix))
+    }
+
+    /// Returns the numbers of tasks that are held back, for the kinds that begin with the prefix.
+    pub(in crate::tasks) fn held_back<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Requirements, u64)> {
+        let later = self.held_back.range::<_, Requirements>(Requirements::first_with((prefix, None))..);
+        later
+            .map(|(requirements, count)| (&**requirements, *count))
+            .take_while(move |(requirements, _)| requirements.kind.starts_with(prefix))
+    }
+
+    /// Returns the queue of the tasks with these requirements.
+    #[must_use]
+    pub fn queue(&self, requirements: &Requirements) -> Option<&Queue> {
+        self.queues.get(requirements)
+    }
+
+    /// Adds the orders to start no attempts, for the master.
+    #[must_use]
+    pub(crate) fn with(self, pauses: Pauses) -> Self {
+        Self { pauses, ..self }
+    }
+
+    /// Adds the room of jobs, for the master.
+    pub(in crate::tasks) fn with_jobs(self, jobs: OrdMap<JobId, i64>) -> Self {
+        Self { jobs, ..self }
+    }
+
+    /// Adds the limits and the deadlines of tasks, for the master.
+    pub(in crate::tasks) fn with_plans(mut self, plans: &Plans, permits: &Permits) -> Self {
+        (self.slot_bound.planned, self.slot_bound.limited) = (plans.conditions(), permits.tasks());
+        self.contests = permits.contests();
+        self
+    }
+
+    /// Returns the ready tasks whose permits other tasks may be able to use, if there are any.
+    pub fn contested(&self) -> Option<impl Iterator<Item = TaskId>> {
+        self.contests.as_deref().map(Contests::tasks)
+    }
+
+    /// Returns the priority of a task that has claimed the next permits that attempts return.
+    pub fn priority_of_claimant(&self, id: TaskId) -> Option<i32> {
+        let (contests, task) = (self.contests.as_ref()?, self.slot_bound.limited.get(&id)?);
+        contests.is_next(id, &task.names).then_some(task.priority)
+    }
+
+    /// Returns true if the grant of a task counts as its start, so that it needs a free slot.
+    pub fn is_slot_bound(&self, task: TaskId) -> bool {
+        self.slot_bound.contains(task)
+    }
+
+    /// Adds the rules of a cluster version, for the master.
+    pub(in crate::tasks) fn with_version(self, version: Version) -> Self {
+        Self { version, ..self }
+    }
+
+    /// Returns the cluster version whose rules apply to these tasks.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Returns true if children are deeper than their parents.
+    #[must_use]
+    pub fn has_depths(&self) -> bool {
+        self.version >= Version::V8
+    }
+
+    /// Returns the number of further members of a job that may start. Below zero, so many must end first.
+    pub fn room_of(&self, job: JobId) -> i64 {
+        self.jobs.get(&job).copied().unwrap_or(i64::MAX)
+    }
+
+    /// Returns true unless tasks with these requirements belong to a job that lets no further member start.
+    #[must_use]
+    pub fn may_start(&self, requirements: &Requirements) -> bool {
+        requirements.job.is_none_or(|job| self.room_of(job) > 0)
+    }
+
+    /// Returns the orders to start no attempts.
+    #[must_use]
+    pub fn pauses(&self) -> &Pauses {
+        &self.pauses
+    }
+
+    /// Returns one set of requirements for each beginning that [`Self::for_workers`] finds only with an offer.
+    pub fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
+        let seek = move |from: Requirements| {
+            self.queues.range::<_, Requirements>(from..).next().map(|(requirements, _)| &**requirements)
+        };
+        Requirements::searched(self.queues.len(), seek)
+    }
+
+    /// Returns all queues whose tasks workers with these offers can run, and perhaps others. Those of paused kinds are
+    /// left out.
+    ///
+    /// If there are many queues, only those are visited whose first label one of the workers has. So queues that no
+    /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see
+    /// [`Requirements::visit`].
+    #[must_use]
+    pub fn for_workers<'a>(
+        &'a self,
+        offers: impl Iterator<Item = &'a WorkerOffer>,
+        tenant: &str,
+    ) -> Vec<(&'a Requirements, &'a Queue)> {
+        if self.queues.len() <= Requirements::VISITED_MAX {
+            let mut all = Vec::with_capacity(self.queues.len());
+            all.extend(self.queues.iter().map(|(requirements, queue)| (&**requirements, queue)));
+            all.retain(|(requirements, _)| !self.pauses.is_paused(&requirements.kind));
+            return all;
+        }
+        let beginnings = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
+        let queues = move |requirements: Requirements| {
+            self.queues
+                .range::<_, Requirements>(requirements..)
+                .map(|(requirements, queue)| (&**requirements, (&**requirements, queue)))
+        };
+        // Jobs at their limits must not use up the visits.
+        let queues = move |requirements: Requirements| {
+            queues(requirements).filter(move |(requirements, _)| self.may_start(requirements))
+        };
+        beginnings.flat_map(|beginning| Requirements::visit(beginning, tenant, queues)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cmp::Reverse;
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::PackedOptions;
+    use crate::types::{ClusterTime, Revision};
+
+    fn record(spec: &TaskSpec, id: TaskId) -> Record {
+        Record::new(id, spec, PackedOptions::default(), Revision(1), ClusterTime(1))
+    }
+
+    fn spec(kind: &str, needs: &[(&str, &str)]) -> TaskSpec {
+        let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        TaskSpec { needs, ..TaskSpec::new(kind, "") }
+    }
+
+    #[test]
+    fn no_worker_needs_the_trace_of_a_task() {
+        assert_eq!(Requirements::of(&spec("a", &[(TaskSpec::TRACE, "00-1-2-01")])), Requirements::of(&spec("a", &[])));
+    }
+
+    #[test]
+    fn among_many_queues_those_that_a_worker_can_serve_are_found() {
+        let mut waiting = WaitingTasks::default();
+        let mut specs: Vec<TaskSpec> = (0..1_000).map(|zone| spec("a", &[("zone", &format!("far{zone}"))])).collect();
+        let fitting = [
+            spec("a", &[]),
+            TaskSpec { retries: 0, ..spec("a", &[]) },
+            spec("b", &[("gpu", "1")]),
+            spec("b", &[("gpu", "1"), ("zone", "near")]),
+            spec("a", &[("name", "n1"), ("zone", "near")]),
+            spec("a", &[("zone", "near")]),
+        ];
+        specs.extend(fitting.clone());
+        specs.extend([spec("c", &[]), spec("a", &[("gpu", "1"), ("zone", "far7")]), spec("a", &[("gpu", "2")])]);
+        for (place, spec) in specs.iter().enumerate() {
+            waiting.insert(&record(spec, TaskId(place as u64)));
+        }
+        let labels = [("zone", "near"), ("gpu", "1")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let kinds = ["a", "b"].map(str::to_owned);
+        let offer = WorkerOffer {
+            label: "n1".into(),
+            slots: 1,
+            kinds: kinds.into(),
+            labels: labels.into(),
+            ..WorkerOffer::default()
+        };
+        let visited = waiting.for_workers([&offer, &offer].into_iter(), "");
+        assert!(visited.len() < 10, "{} queues were visited", visited.len());
+        let found: BTreeSet<Requirements> = visited
+            .into_iter()
+            .map(|(requirements, _)| requirements.clone())
+            .filter(|requirements| requirements.is_met_by(&offer))
+            .collect();
+        assert_eq!(found, fitting.iter().map(Requirements::of).collect());
+    }
+
+    #[test]
+    fn very_many_tenants_are_visited_in_parts_and_none_is_left_out() {
+        let mut waiting = WaitingTasks::default();
+        for number in 0..1_000 {
+            for kind in ["a", "b"] {
+                let mut spec = spec(kind, &[("gpu", "1")]);
+                spec.set_tenant(format!("t{number:03}"));
+                waiting.insert(&record(&spec, TaskId(number)));
+            }
+        }
+        let (kinds, labels) = (["a", "b"].map(str::to_owned), [("gpu".to_owned(), "1".to_owned())]);
+        let offer = WorkerOffer { slots: 1, kinds: kinds.into(), labels: labels.into(), ..WorkerOffer::default() };
+        let (mut tenant, mut seen) = (String::new(), BTreeSet::new());
+        for _ in 0..2 + 1_000 / (Requirements::TENANTS_VISITED - 1) {
+            let visited = waiting.for_workers([&offer].into_iter(), &tenant);
+            assert_eq!(visited.len(), 2 * Requirements::TENANTS_VISITED);
+            seen.extend(visited.iter().map(|(requirements, _)| (*requirements).clone()));
+            tenant.clone_from(&visited[Requirements::TENANTS_VISITED - 1].0.tenant);
+        }
+        assert_eq!(seen.len(), 2_000);
+    }
+
+    #[test]
+    fn an_empty_queue_is_removed_and_the_number_of_tasks_is_right() {
+        let mut waiting = WaitingTasks::default();
+        let (first, second) = (spec("a", &[]), TaskSpec { priority: 1, ..spec("a", &[]) });
+        waiting.insert(&record(&first, TaskId(1)));
+        waiting.insert(&record(&second, TaskId(2)));
+        waiting.insert(&record(&second, TaskId(2)));
+        assert_eq!(waiting.queue(&Requirements::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
+        waiting.remove(&record(&first, TaskId(2)));
+        assert_eq!(waiting.len(), 2, "a task with another priority has another place");
+        waiting.remove(&record(&first, TaskId(1)));
+        waiting.remove(&record(&second, TaskId(2)));
+        assert_eq!(waiting, WaitingTasks::default());
+    }
+
+    #[test]
+    fn a_task_that_is_held_back_counts_like_one_in_its_queue() {
+        let mut waiting = WaitingTasks::default();
+        let spec = spec("a", &[("zone", "near")]);
+        waiting.insert(&record(&spec, TaskId(1)));
+        let bytes = waiting.bytes();
+        waiting.hold_back(&record(&spec, TaskId(1)));
+        assert_eq!((waiting.len(), waiting.bytes(), waiting.bytes_of_new([&spec].into_iter())), (0, bytes, 0));
+        waiting.insert(&record(&spec, TaskId(2)));
+        assert_eq!((waiting.len(), waiting.bytes()), (1, bytes));
+        waiting.release(&record(&spec, TaskId(1)));
+        assert_eq!((waiting.len(), waiting.bytes()), (2, bytes));
+        waiting.hold_back(&record(&spec, TaskId(1)));
+        waiting.remove(&record(&spec, TaskId(2)));
+        assert_eq!(waiting.bytes(), bytes);
+        waiting.remove_held_back(&record(&spec, TaskId(1)));
+        assert_eq!(waiting, WaitingTasks::default());
+    }
+}

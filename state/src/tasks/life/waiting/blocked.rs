@@ -1,0 +1,54 @@
+//! The master's view of the tasks that have given their permits back, because no worker can run them now (M5).
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::{Place, Requirements, WaitingTasks};
+use crate::tasks::features::limits::permits::{Permits, Stage};
+use crate::tasks::records::stored_task::StoredTask;
+use crate::types::TaskId;
+
+/// The tasks without permits whose need is blocked.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct BlockedTasks {
+    /// The tasks by their kind, labels and resources. Only a record has the whole need, because its depth can change.
+    tasks: OrdSet<(Arc<Requirements>, TaskId)>,
+    /// The records of all tasks. Empty if `tasks` is, because a copy makes each change of a record more expensive.
+    records: OrdMap<TaskId, StoredTask>,
+}
+
+impl Hash for BlockedTasks {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.tasks.hash(state);
+    }
+}
+
+impl WaitingTasks {
+    /// Adds these tasks, for the master.
+    pub(in crate::tasks) fn with_blocked(self, permits: &Permits, records: &OrdMap<TaskId, StoredTask>) -> Self {
+        let tasks = permits.all_blocked();
+        if tasks.is_empty() {
+            return self;
+        }
+        Self { blocked: BlockedTasks { tasks, records: records.clone() }, ..self }
+    }
+
+    /// Returns the first such task of each blocked need with resources.
+    pub fn blocked(&self) -> impl Iterator<Item = (Place, Requirements)> {
+        let BlockedTasks { tasks, records } = &self.blocked;
+        let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
+            tasks.get_next(&(requirements.clone(), TaskId(u64::MAX)))
+        });
+        firsts.filter(|(requirements, _)| !requirements.resources.is_empty()).map(move |(_, id)| {
+            let record = records.get(id).expect("a pending task has a record").record();
+            (record.place(), record.requirements())
+        })
+    }
+
+    /// Returns true if this is such a task.
+    pub fn is_blocked(&self, task: TaskId) -> bool {
+        self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == Stage::Paused)
+    }
+}

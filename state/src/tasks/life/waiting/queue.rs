@@ -1,0 +1,138 @@
+//! The waiting tasks of one need.
+//!
+//! Each placement compares the first tasks of many queues. A search in a long queue misses the processor's cache several
+//! times, so a queue keeps these tasks at hand.
+
+use std::cmp::Reverse;
+use std::ops::{Bound, Deref};
+use std::time::Duration;
+
+use imbl::{OrdMap, OrdSet};
+
+use crate::types::TaskId;
+
+/// The place of a task in its queue: highest priority first, then oldest first.
+pub type Place = (Reverse<i32>, TaskId);
+
+/// The places of tasks. It can be read like a set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Queue {
+    places: OrdSet<Place>,
+    head: Option<Place>,
+    /// The first task of each priority below that of the head. Most queues have none, and allocate nothing for them.
+    lower: OrdMap<Reverse<i32>, TaskId>,
+    /// The time limits that differ from that of the task before. So like tasks take no memory for theirs.
+    limits: OrdMap<Place, Option<Duration>>,
+}
+
+impl Queue {
+    /// Returns the first task.
+    #[doc(hidden)]
+    pub fn head(&self) -> Option<Place> {
+        self.head
+    }
+
+    /// Returns the first task of each priority, from the lowest priority upwards.
+    #[doc(hidden)]
+    pub fn firsts(&self) -> impl Iterator<Item = Place> {
+        let lower = (!self.lower.is_empty()).then(|| self.lower.iter().rev());
+        lower.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
+    }
+
+    /// Returns the time limit of the last task up to this place.
+    #[doc(hidden)]
+    pub fn time_limit(&self, place: Place) -> Option<Duration> {
+        if self.limits.is_empty() { None } else { *self.limits.get_prev(&place)?.1 }
+    }
+
+    /// Returns the later tasks at which the time limit changes.
+    #[doc(hidden)]
+    pub fn time_limits_after(&self, place: Place) -> impl Iterator<Item = (Place, Option<Duration>)> {
+        self.limits.range::<_, Place>((Bound::Excluded(place), Bound::Unbounded)).map(|(&at, &limit)| (at, limit))
+    }
+
+    /// Adds a task. Returns true if it is new.
+    pub(super) fn insert(&mut self, place @ (priority, task): Place, limit: Option<Duration>) -> bool {
+        if self.time_limit(place) != limit {
+            let next = self.places.get_next(&place).map(|&next| (next, self.time_limit(next)));
+            [(place, limit)].into_iter().chain(next).for_each(|(at, limit)| self.set_time_limit(at, limit));
+        }
+        match self.head {
+            Some(head) if head.0 == priority => self.head = Some(head.min(place)),
+            Some(head) if head.0 < priority => {
+                if self.lower.get(&priority).is_none_or(|first| task < *first) {
+                    self.lower.insert(priority, task);
+                }
+            }
+            _ => self.lower.extend(self.head.replace(place)),
+        }
+        self.places.insert(place).is_none()
+    }
+
+    /// Removes a task. Returns true if it was there.
+    pub(super) fn remove(&mut self, place @ (priority, task): Place) -> bool {
+        let was_there = self.places.remove(&place).is_some();
+        if let Some(limit) = self.limits.remove(&place)
+            && let Some(&next) = self.places.get_next(&place)
+        {
+            self.set_time_limit(next, self.limits.get(&next).copied().unwrap_or(limit));
+        }
+        if self.head == Some(place) {
+            self.head = self.places.get_min().copied();
+            if let Some((next, _)) = self.head.filter(|head| head.0 != priority) {
+                self.lower.remove(&next);
+            }
+        } else if self.lower.get(&priority) == Some(&task) {
+            match self.places.get_next(&place).filter(|next| next.0 == priority) {
+                Some(&(_, next)) => self.lower.insert(priority, next),
+                None => self.lower.remove(&priority),
+            };
+        }
+        was_there
+    }
+
+    fn set_time_limit(&mut self, place: Place, limit: Option<Duration>) {
+        self.limits.remove(&place);
+        if self.time_limit(place) != limit {
+            self.limits.insert(place, limit);
+        }
+    }
+}
+
+impl Deref for Queue {
+    type Target = OrdSet<Place>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.places
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dice::Dice;
+
+    #[test]
+    fn the_first_tasks_and_the_time_limits_follow_from_the_places() {
+        let limit = |(_, task): Place| (task.0 > 0).then(|| Duration::from_secs(task.0));
+        let (mut random, mut queue) = (Dice(1), Queue::default());
+        for _ in 0..5_000 {
+            let place = (Reverse(random.below(4) as i32), TaskId(random.below(3)));
+            let was_there = queue.contains(&place);
+            if random.below(3) == 0 {
+                assert_eq!(queue.insert(place, limit(place)), !was_there);
+            } else {
+                assert_eq!(queue.remove(place), was_there);
+            }
+            assert!(queue.iter().all(|&place| queue.time_limit(place) == limit(place)));
+            let mut rebuilt = Queue::default();
+            queue.iter().for_each(|&place| _ = rebuilt.insert(place, limit(place)));
+            assert_eq!(queue, rebuilt);
+            let mut firsts: Vec<Place> = queue.iter().copied().collect();
+            firsts.dedup_by_key(|place| place.0);
+            assert_eq!(queue.head(), firsts.first().copied());
+            assert!(queue.firsts().eq(firsts.into_iter().rev()));
+        }
+    }
+}

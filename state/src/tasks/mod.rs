@@ -1,0 +1,165 @@
+//! Tasks, from the submission until their records are removed.
+//!
+//! A task is pending or assigned until it ends. There is no state "running": it follows from a live grant.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `definition`, `types` | the choices of a submitter, and the types of requests and answers |
+//! | `records` | the stored tasks |
+//! | `life` | the rules by which a task starts, ends, runs again and goes. Begin here |
+//! | `features` | plans, limits, jobs, steps and others, which report to `life` |
+//! | `views` | the answers to queries |
+//! | `accounts` | the sizes, the hashes and the snapshot image of all that |
+
+mod accounts;
+pub(super) mod definition;
+pub(super) mod features;
+mod life;
+mod records;
+mod types;
+pub(super) mod views;
+
+pub use self::definition::packed_options::PackedOptions;
+pub use self::definition::requirements::Requirements;
+pub use self::definition::{Options, TaskDefinition};
+use self::features::acknowledged::Acknowledged;
+pub(super) use self::features::doubts::Doubt;
+use self::features::doubts::Doubts;
+pub use self::features::doubts::{HeldQuery, HeldVerdict};
+use self::features::erasures::ErasedTasks;
+use self::features::hooks::DeadHooks;
+use self::features::jobs::Jobs;
+use self::features::limits::permits::Permits;
+pub(super) use self::features::limits::permits::{LimitedTask, PermitSeat, Window};
+pub use self::features::limits::{Limit, LimitOperation, LimitView, LimitWait, Rate, TaskLimits};
+use self::features::lineages::Lineages;
+pub(super) use self::features::plans::Conditions;
+use self::features::plans::Plans;
+use self::features::plans::pins::Pins;
+pub use self::features::plans::{PlanView, TaskPlan, When};
+use self::features::reports::Reports;
+pub use self::features::reports::{AttemptReport, Progress};
+pub use self::features::runners::Runner;
+use self::features::runners::Runners;
+use self::features::stopping::Stopping;
+pub use self::features::stopping::StoppingAttempt;
+use self::features::undo::Undo;
+pub(super) use self::features::undo::Undoing;
+pub(super) use self::features::unmet::Unmet;
+use self::features::unmet::UnmetNeeds;
+use self::features::workflows::Workflows;
+pub use self::life::losses::Loss;
+pub use self::life::purges::Purge;
+use self::life::queues::Queues;
+pub use self::life::replays::{Replay, ReplayChoice, Replayed};
+use self::life::retention::Removal;
+pub use self::life::returned::ReturnedTasks;
+pub use self::life::submission::Submission;
+pub use self::life::waiting::{Place, Queue, WaitingTasks};
+use self::records::Records;
+use self::records::counts::Counts;
+pub(super) use self::records::counts::Totals;
+pub use self::records::failure_history::{FailureHistory, Site};
+pub(super) use self::records::record::Record;
+use self::records::record::endings::Endings;
+pub(super) use self::records::stored_task::PackedTask;
+use self::records::stored_task::StoredTask;
+pub use self::types::{
+    Delivery, HistoryEvent, HistoryLine, Outcome, ReleaseCause, Submitted, TaskSpec, TaskStage, TaskState, TaskView,
+    Ticket,
+};
+pub use self::views::details::{TaskDetails, TaskPart};
+pub use self::views::kinds::KindView;
+pub use self::views::search::{TaskFilter, TaskRange, TaskSearch};
+use super::{Summary, earliest};
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+
+/// All tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tasks {
+    records: Records,
+    queues: Queues,
+    /// The cluster version, on which some rules depend.
+    version: Version,
+    endings: Endings,
+    // The tables of the features.
+    plans: Plans,
+    pins: Pins,
+    undo: Undo,
+    stopping: Stopping,
+    lineages: Lineages,
+    dead_hooks: DeadHooks,
+    unmet: UnmetNeeds,
+    runners: Runners,
+    reports: Reports,
+    doubts: Doubts,
+    acknowledged: Acknowledged,
+    erased: ErasedTasks,
+    permits: Permits,
+    jobs: Jobs,
+    workflows: Workflows,
+}
+
+impl Tasks {
+    /// Returns the stage of a task, if its record exists.
+    pub(super) fn stage(&self, id: TaskId) -> Option<TaskStage> {
+        self.records.get(&id).map(|stored| stored.stage())
+    }
+
+    /// Returns true if a task has ended, and is neither stopping nor closing.
+    fn is_over(&self, id: TaskId) -> bool {
+        self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id) && !self.workflows.is_closing(id)
+    }
+
+    /// Returns the end of the `keep` time of a task, if it has ended and has a record.
+    fn expiry_of(&self, task: TaskId) -> Option<ClusterTime> {
+        self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().end()
+    }
+
+    /// Returns the state of a task, if its record exists.
+    pub(super) fn state(&self, id: TaskId) -> Option<TaskState> {
+        self.records.get(&id).map(|stored| stored.record().state().clone())
+    }
+
+    /// Moves the last used task id to a greater number, so that the ids between them are never used.
+    pub(crate) fn pass_over(&mut self, beyond: impl Fn(TaskId) -> TaskId) {
+        self.records.advance_to(beyond(self.records.last_id()));
+    }
+
+    /// Returns the time at which the first record expires, or the first plan or limit has something to do.
+    pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
+        earliest([
+            self.queues.expiring().get_min().map(|&(end, _)| end),
+            self.plans.next_time(),
+            self.pins.next_time(),
+            self.permits.next_time(),
+            self.jobs.next_time(),
+            self.next_time_of_steps(),
+            self.acknowledged.next_time(),
+        ])
+    }
+
+    /// Writes the counts of tasks into a summary.
+    pub(super) fn count(&self, summary: &mut Summary) {
+        let Counts { pending, assigned, done, failed, results_recorded, results_refused, attempts, .. } =
+            *self.records.counts();
+        (summary.pending, summary.assigned, summary.done, summary.failed) = (pending, assigned, done, failed);
+        (summary.results_recorded, summary.results_refused) = (results_recorded, results_refused);
+        summary.attempts = attempts;
+    }
+
+    /// Returns the number of cancelled tasks whose records still exist.
+    pub fn cancelled(&self) -> u64 {
+        self.records.counts().cancelled
+    }
+
+    /// Adopts the rules of a cluster version that has just begun.
+    pub(super) fn begin_version(&mut self, version: Version) {
+        if std::mem::replace(&mut self.version, version) == Version::V8 && version > Version::V8 {
+            self.link_marked_replays();
+        }
+        self.weigh_for(version);
+        self.permits.begin_version(version);
+    }
+}

@@ -1,0 +1,74 @@
+//! Unpacked copies of the newest pending records. Most tasks are granted soon, and then need not be decoded and hashed.
+//!
+//! # Invariants
+//!
+//! * A copy equals its packed record, and has the hashes of its parts.
+//! * No rule depends on the presence of a copy. Clones and comparisons of the state leave the copies out.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::record::Record;
+use crate::types::TaskId;
+
+/// The copies, by the ids of their tasks.
+#[derive(Default)]
+pub(super) struct Recent(BTreeMap<TaskId, Arc<Record>>);
+
+impl Recent {
+    /// Keeps a record unless it is large. The oldest task gives way if there are too many.
+    pub(super) fn insert(&mut self, record: Arc<Record>) {
+        if record.weight() <= MAX_WEIGHT {
+            self.0.insert(record.id(), record);
+        }
+        if self.0.len() > MAX_COPIES {
+            self.0.pop_first();
+        }
+    }
+
+    pub(super) fn get(&self, id: TaskId) -> Option<&Record> {
+        self.0.get(&id).map(Arc::as_ref)
+    }
+
+    pub(super) fn remove(&mut self, id: TaskId) -> Option<Arc<Record>> {
+        self.0.remove(&id)
+    }
+}
+
+impl Clone for Recent {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for Recent {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Recent {}
+
+impl fmt::Debug for Recent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Recent").finish_non_exhaustive()
+    }
+}
+
+/// The greatest number of copies. It suffices for a submission of a thousand tasks.
+const MAX_COPIES: usize = 1024;
+
+/// The greatest size of a copy, in bytes. All copies thus take about 4 MiB at most, which no quota counts.
+const MAX_WEIGHT: u64 = 4 * 1024;
+
+impl super::Records {
+    /// Compares each copy with its packed record.
+    #[inline]
+    pub(in crate::tasks) fn assert_copies_are_current(&self) {
+        for (id, copy) in &self.recent.0 {
+            assert!(self.all[id].is_packed_and_pending(), "the copy of {id} was left behind");
+            assert_eq!(**copy, self.all[id].record().rehashed(), "the copy of {id} is stale");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The ends of tasks, for the [task history](crate::task_history).
+//!
+//! The state collects them on request, at the moment of the end: afterwards the record is packed, has lost its input,
+//! and may be removed by the same entry.
+//!
+//! # Invariants
+//!
+//! * No rule, hash or snapshot depends on the collected ends.
+
+use bytes::Bytes;
+
+use super::Record;
+use crate::task_history::{Ending, Mark, PastTask};
+use crate::tasks::Tasks;
+use crate::tasks::definition::once_keys::is_drawn_key;
+use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Assigned, HistoryEvent, State, TaskState};
+
+/// The ends since [`State::collect_endings`]. `None` while none are collected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Endings(Option<Vec<Collected>>);
+
+/// An end that lacks the facts from other parts of the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Collected {
+    ending: Ending,
+    submitted: ClusterTime,
+    grant: Option<Assigned>,
+}
+
+impl State {
+    /// Collects the ends of tasks until [`State::take_endings`].
+    pub fn collect_endings(&mut self) {
+        self.tasks.endings.0.get_or_insert_default();
+    }
+
+    /// Returns the collected ends in their order. Call it before the next entry, because they get the present date.
+    pub fn take_endings(&mut self) -> impl Iterator<Item = Ending> {
+        let collected = self.tasks.endings.0.take().unwrap_or_default();
+        let (state, ended) = (&*self, self.date());
+        collected.into_iter().map(move |Collected { mut ending, submitted, grant }| {
+            let task = &mut ending.task;
+            task.submitted = state.calendar.date_of(submitted);
+            task.started = grant.and_then(|grant| state.calendar.date_of(grant.since));
+            task.ended = ended;
+            task.worker = grant.map(|grant| state.name_of_worker(task.id, grant));
+            ending
+        })
+    }
+
+    /// Returns the position after the last end.
+    #[must_use]
+    pub fn history_mark(&self) -> Mark {
+        Mark { serial: self.tasks.last_serial(), date: self.date() }
+    }
+
+    fn name_of_worker(&self, task: TaskId, grant: Assigned) -> String {
+        let of_session = self.nodes.sessions().get(grant.session).map(|session| session.holder.offer.label.clone());
+        let of_runner = || self.tasks.runners_of(task).pop().filter(|(number, _)| *number == grant.number);
+        let name = of_session.or_else(|| of_runner().map(|(_, runner)| runner.name));
+        name.filter(|name| !name.is_empty()).unwrap_or_else(|| grant.node.to_string())
+    }
+}
+
+impl Tasks {
+    /// Collects the end of a task that is about to get this state, if the state is final.
+    pub(in crate::tasks) fn collect_ending(&mut self, id: TaskId, state: &TaskState) {
+        if self.endings.0.is_some()
+            && state.is_final()
+            && let Some(stored) = self.records.get(&id)
+        {
+            let collected = self.ending_of(&stored.record(), state);
+            self.endings.0.get_or_insert_default().push(collected);
+        }
+    }
+
+    fn ending_of(&self, record: &Record, state: &TaskState) -> Collected {
+        let (message, output) = match state {
+            TaskState::Failed { message, output, .. } => (message.clone(), output.clone()),
+            TaskState::Cancelled { reason, .. } => (reason.clone(), Bytes::new()),
+            _ => Default::default(),
+        };
+        let (serial, options) = (self.last_serial() + 1, &record.options);
+        let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
+        let is_attached = || options.session_for(record.spec.once_key.as_deref()).is_some();
+        let is_chosen = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
+        let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
+        let node = record.history.iter().rev().find_map(|line| match line.what {
+            HistoryEvent::Assigned(node) => Some(node),
+            _ => None,
+        });
+        let task = PastTask {
+            key,
+            node: node.filter(|_| self.version >= Version::V9),
+            job: options.job().map(|job| (job.name.clone(), job.number)),
+            schedule: record.schedule().map(str::to_owned),
+            parent: options.parent().filter(|_| options.is_child() && self.version >= Version::V9).map(|it| it.task),
+            has_children: options.has_steps() && self.version >= Version::V9 && self.workflows.has_children(record.id),
+            message,
+            ..PastTask::new(serial, record.id, kind, state.stage(), record.attempts, None, None, None, None, input)
+        };
+        Collected { ending: Ending { task, output }, submitted: record.submitted, grant: record.grant() }
+    }
+
+    /// Returns the serial number of the last end. Each id is used once, and a task is pending or assigned until it ends.
+    /// So the number needs no counter, and snapshots of all releases have it.
+    fn last_serial(&self) -> u64 {
+        self.records.last_id().0.saturating_sub(self.records.counts().pending + self.records.counts().assigned)
+    }
+}

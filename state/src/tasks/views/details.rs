@@ -1,0 +1,205 @@
+//! A task as a whole: its definition and everything that the state knows about it, at one revision.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_PAGE, fitting_page};
+use crate::numbered::{Numbered as _, numbered};
+use crate::tasks::{
+    LimitWait, PlanView, Progress, Runner, StoppingAttempt, TaskDefinition, TaskStage, TaskView, Tasks,
+};
+use crate::types::{Attempt, ClusterTime, TaskId};
+use crate::version::Version;
+use crate::{Options, StepPause, StepRecord};
+
+numbered! {
+    /// One task in the answer to [`Query::Details`](crate::Query::Details).
+    #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+    pub struct TaskDetails {
+        /// The task's id.
+        pub task: TaskId,
+        /// Its stage.
+        pub stage: TaskStage,
+        /// Its definition. The plan has only the limits, and none if the task is done or cancelled.
+        pub definition: TaskDefinition,
+    } and {
+        /// Its state, output and history. Only with [`TaskPart::View`].
+        1, V8 => pub view: Option<TaskView>,
+        /// Attempts that failed or timed out. They count as used retries.
+        2, V8 => pub failures: u32,
+        /// Attempts whose worker died. From the third on, they are failures, too.
+        3, V8 => pub deaths: u32,
+        /// The task that has taken up its work. That one may have no record.
+        4, V8 => pub replay: Option<TaskId>,
+        /// The part of its plan that is not fulfilled. Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        5, V8 => pub plan: Option<PlanView>,
+        /// The tasks for which it still waited at its end, if it can be replayed. Not with [`TaskPart::Brief`].
+        6, V8 => pub unmet: Option<PlanView>,
+        /// The limits for which it waits, if it waits for nothing else. Only with [`TaskPart::View`].
+        7, V8 => pub limit_wait: Option<LimitWait>,
+        /// Its last attempt, if that has lost its grant and may still run. Only with [`TaskPart::View`].
+        8, V8 => pub stopping: Option<StoppingAttempt>,
+        /// Its outside workers, by the numbers of their attempts. Only with [`TaskPart::View`].
+        9, V8 => pub runners: Vec<(u32, Runner)>,
+        /// The progress of its live attempt, or of a suspended one before it.
+        10, V8 => pub progress: Option<(Attempt, Progress)>,
+        /// The worker's warning about the result, if the task is done.
+        11, V8 => pub warning: Option<String>,
+        /// The task for which its live attempt waits.
+        12, V8 => pub awaits: Option<TaskId>,
+        /// True if it waits for an operator after a restore or a recovery.
+        13, V8 => pub is_held: bool,
+        /// Its output until it was cancelled. Only with [`TaskPart::View`].
+        14, V8 => pub cancelled_output: Option<Bytes>,
+        /// The limit of its job, if it waits and so many members run.
+        20, V8 => pub job_limit: Option<u32>,
+        /// True if a client has received its outcome and no follower needs it, so that it may give way.
+        25, V8 => pub is_acknowledged: bool,
+        /// The number of its steps.
+        26, V8 => pub steps: u32,
+        /// The step until whose end it sleeps.
+        27, V8 => pub awaited_step: Option<Box<StepRecord>>,
+        /// The obstacle at which its last attempt has paused.
+        28, V8 => pub pause: Option<Box<StepPause>>,
+        /// True if it has ended, but its children or its undo tasks have not.
+        29, V8 => pub is_closing: bool,
+        /// The time until which it stays while there is room, if that is beyond its `keep` time. Only with [`TaskPart::View`].
+        30, V9 => pub lingers_until: Option<ClusterTime>,
+        /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with [`TaskPart::View`].
+        31, V9 => pub dead_followers: Vec<TaskId>,
+        /// True if a client has saved the output of this member of a job, and no follower needs it.
+        32, V9 => pub is_delivered: bool,
+        /// At most 16 further steps that end its sleep.
+        33, V9 => pub also_awaited: Vec<String>,
+        /// The number of its queued signals that no wait has taken.
+        34, V9 => pub queued_signals: u32,
+        /// True if it pauses without an attempt each minute.
+        35, V9 => pub needs_resume: bool,
+        /// True if it waits, and its job is paused.
+        36, V9 => pub is_job_paused: bool,
+        /// The first 256 bytes of its input. For a command, also a done one, those of the JSON array of its words.
+        /// Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        37, V9 => pub input_start: Option<Box<[u8]>>,
+        /// True if its steps have children. Only with the same parts.
+        38, V9 => pub has_children: bool,
+        /// True if it has not ended, and is a hook, an undo task or a descendant of one. Only with the same parts.
+        39, V9 => pub is_cleanup: bool,
+    }
+}
+
+impl TaskDetails {
+    /// Returns true if its files may make room for others. A done task is retained because a replay needs its output.
+    #[must_use]
+    pub fn output_gives_way(&self) -> bool {
+        let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
+        self.is_acknowledged || self.is_delivered || is_unused
+    }
+}
+
+/// The large part of a task that a query asks for. A message is too small for both input and output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskPart {
+    /// None.
+    Brief,
+    /// The input, the headers, and what else a replay needs. A task that is done has no input, except in a job.
+    Input,
+    /// The output, the history and the reasons for a wait.
+    View,
+    /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or a
+    /// warning. The answer may show other tasks as missing. Nodes of release 0.8.0 ask for it.
+    Notable,
+    /// The beginning of the input, for a row of a list. Since [`Version::V9`].
+    Row,
+}
+
+impl Tasks {
+    /// Returns the first of these tasks, as many as fit into one answer.
+    pub fn details(&self, tasks: &[TaskId], part: TaskPart, now: ClusterTime) -> Vec<Option<TaskDetails>> {
+        // A single task always fits, and measuring it would encode it.
+        if let [task] = *tasks {
+            return vec![self.details_of(task, part, now)];
+        }
+        let all = tasks.iter().take(MAX_PAGE).map(|&task| self.details_of(task, part, now));
+        fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
+    }
+
+    fn is_cleanup(&self, task: TaskId) -> bool {
+        self.path_to_root(task).any(|id| {
+            let Some(stored) = self.records.get(&id) else { return false };
+            let record = stored.record();
+            self.undo.undone_by(id).is_some() || record.options.undoes_step() || record.options.hook_for().is_some()
+        })
+    }
+
+    fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
+        let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
+        let is_held = self.doubts.is_held(task);
+        let is_notable =
+            || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
+        if part == TaskPart::Notable && !is_notable() {
+            return None;
+        }
+        let record = self.records.read(task)?;
+        let (stage, spec) = (record.state().stage(), record.spec().clone());
+        let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
+        let kept_start = definition.options.input_start.take();
+        if part == TaskPart::Input {
+            definition.spec.keep = self.keep_before_purge(task);
+            // A client of version 8 would copy these into its replay, because it does not know them.
+            definition.options = Options {
+                origin: None,
+                is_lingering: false,
+                key_round: 0,
+                restarts: 0,
+                is_patient: false,
+                is_begun_run: false,
+                ..definition.options
+            };
+            definition.options.granted_gpus.clear();
+            definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
+        } else {
+            definition.clear_input();
+            let is_repetition =
+                definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
+            if is_repetition && self.version >= Version::V9 {
+                definition.options.origin = Some(Box::new(self.origin_of(task)));
+            }
+        }
+        let mut details = TaskDetails::new(task, stage, definition);
+        (details.failures, details.deaths) = (record.failures, record.deaths);
+        details.replay = self.successor_of(&record);
+        details.progress = progress;
+        details.warning = notes.warning.filter(|_| stage == TaskStage::Done);
+        details.awaits = notes.awaits;
+        details.job_limit = self.jobs.reached_limit(task);
+        details.is_job_paused = self.jobs.pauses(task);
+        details.is_acknowledged = self.acknowledged.may_give_way(task, stage);
+        details.is_delivered = notes.is_delivered && !self.pins.has(task);
+        details.is_held = is_held;
+        self.add_step_details(&mut details);
+        if matches!(part, TaskPart::Row | TaskPart::View) && self.version >= Version::V9 {
+            details.input_start = kept_start.or_else(|| record.input_start());
+            details.has_children = self.workflows.has_children(task);
+            details.is_cleanup = matches!(stage, TaskStage::Pending | TaskStage::Assigned) && self.is_cleanup(task);
+        }
+        match part {
+            TaskPart::Brief | TaskPart::Notable => {}
+            TaskPart::Row => details.plan = self.plan_of(task),
+            TaskPart::Input => details.unmet = self.unmet_of(task),
+            TaskPart::View => {
+                details.view = Some(record.view());
+                details.lingers_until = self.retained_until(&record);
+                if self.version >= Version::V9 {
+                    details.dead_followers = self.dead_followers(task);
+                }
+                details.plan = self.plan_of(task);
+                details.unmet = self.unmet_of(task);
+                details.limit_wait = self.limit_wait(task, now);
+                details.stopping = self.stopping_of(task);
+                details.runners = self.runners_of(task);
+                details.cancelled_output = notes.output;
+            }
+        }
+        Some(details)
+    }
+}

@@ -1,0 +1,54 @@
+//! The tasks as the master sees them.
+
+use imbl::OrdMap;
+
+use crate::mutants::{Bug, is_on};
+use crate::tasks::Tasks;
+use crate::types::{SessionId, TaskId};
+use crate::{LiveTask, ReturnedTasks, WaitingTasks};
+
+impl Tasks {
+    /// Returns the tasks that wait for their first attempt. The copy is cheap.
+    pub(crate) fn waiting(&self) -> WaitingTasks {
+        self.queues
+            .waiting()
+            .clone()
+            .with_jobs(self.jobs.room())
+            .with_plans(&self.plans, &self.permits)
+            .with_blocked(&self.permits, &self.records)
+            .with_version(self.version)
+    }
+
+    /// Returns the pending tasks that have had an attempt. The copy is cheap.
+    pub(crate) fn returned(&self) -> ReturnedTasks {
+        if is_on(Bug::ForgetsReturned) {
+            return ReturnedTasks::default();
+        }
+        ReturnedTasks::new(self.queues.returned().clone(), OrdMap::clone(&self.records), self.runners.clone())
+    }
+
+    /// Returns the assigned tasks.
+    pub fn assigned(&self) -> Vec<LiveTask> {
+        self.queues
+            .granted()
+            .values()
+            .flatten()
+            .filter_map(|id| Some(self.records.get(id)?.record().for_master(&self.runners)))
+            .collect()
+    }
+
+    /// Returns the number of attempts that are granted to a session.
+    pub(crate) fn held_by(&self, session: SessionId) -> u32 {
+        self.queues.granted().get(&session).map_or(0, |tasks| tasks.len() as u32)
+    }
+
+    /// Returns true if a task is in one of the indexes from which the master places tasks.
+    pub fn is_queued(&self, id: TaskId) -> bool {
+        self.records.get(&id).is_some_and(|stored| self.queues.is_queued(&stored.record()))
+    }
+
+    /// Returns true if the live attempt of a task follows a suspension.
+    pub(crate) fn has_woken(&self, id: TaskId) -> bool {
+        self.records.get(&id).is_some_and(|stored| stored.record().has_woken())
+    }
+}

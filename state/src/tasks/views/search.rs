@@ -1,0 +1,212 @@
+//! Lists of tasks, and the search by conditions.
+//!
+//! # Invariants
+//!
+//! * One answer visits a limited number of records, however many there are. It names the last one, and the next search
+//!   continues there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeBounds as _};
+
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_KEY, MAX_KIND, MAX_PAGE_BYTES, check_size, fitting_page, page_len};
+use crate::numbered::{Numbered as _, numbered};
+use crate::tasks::{StoredTask, Tasks};
+use crate::types::{ClusterTime, TaskId};
+use crate::{Answer, Refused, TaskStage, TaskView};
+
+/// Conditions for tasks. An empty filter accepts all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TaskFilter {
+    /// Only tasks in one of these stages; an empty list means all.
+    pub stages: Vec<TaskStage>,
+    /// Only tasks of this kind.
+    pub kind: Option<String>,
+    /// Only tasks that were submitted at this time or later.
+    pub since: Option<ClusterTime>,
+}
+
+numbered! {
+    /// Conditions for tasks and their origins. All given ones must hold.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+    pub struct TaskSearch {
+        /// The conditions for the stage, the kind and the age.
+        pub filter: TaskFilter,
+    } and {
+        /// Only tasks whose kind begins with this.
+        1, V9 => pub prefix: String,
+        /// Only the present tasks of this job's members, which are those that the job counts.
+        2, V9 => pub job: Option<String>,
+        /// Only runs of this schedule.
+        3, V9 => pub schedule: Option<String>,
+        /// Only the children of this task's steps.
+        4, V9 => pub parent: Option<TaskId>,
+        /// Only tasks that are not children of steps.
+        5, V9 => pub roots: bool,
+        /// Only tasks that wait for an operator after a restore or a recovery.
+        6, V9 => pub held: bool,
+    }
+}
+
+/// The tasks among which a search looks, and its direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum TaskRange {
+    /// Tasks with greater ids than this, oldest first.
+    After(TaskId),
+    /// Tasks with smaller ids than this, newest first. `None` begins with the newest task.
+    Before(Option<TaskId>),
+}
+
+impl TaskFilter {
+    pub(in crate::tasks) fn check(&self) -> Result<(), Refused> {
+        check_size(self.stages.len(), TaskStage::ALL.len())?;
+        check_size(self.kind.as_ref().map_or(0, String::len), MAX_KIND)
+    }
+
+    /// Returns the first of these tasks that meet the conditions, in the direction of the range.
+    pub(in crate::tasks) fn search<'a>(
+        &self,
+        records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
+        range: TaskRange,
+        limit: u32,
+    ) -> Answer {
+        self.search_if(records, |_, _| true, range, limit)
+    }
+
+    /// Does the same with a further condition.
+    fn search_if<'a>(
+        &self,
+        mut records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
+        is_meant: impl Fn(TaskId, &StoredTask) -> bool,
+        range: TaskRange,
+        limit: u32,
+    ) -> Answer {
+        let (mut tasks, mut next, mut bytes) = (Vec::<TaskView>::new(), None, 0);
+        let mut tenants = BTreeMap::new();
+        for _ in 0..VISITED_MAX {
+            let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
+            let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
+            let has_stage = self.stages.is_empty() || self.stages.contains(&stored.stage());
+            if !has_stage || !is_meant(id, stored) {
+                next = Some(id);
+                continue;
+            }
+            let record = stored.record();
+            if self.since.is_some_and(|since| record.submitted() < since) && matches!(range, TaskRange::Before(_)) {
+                // All remaining tasks are older.
+                return Answer::Found { tasks, tenants, next: None };
+            }
+            if self.accepts(record.submitted(), &record.spec().kind) {
+                bytes += record.shown_bytes();
+                if tasks.len() >= page_len(limit) || (!tasks.is_empty() && bytes > MAX_PAGE_BYTES) {
+                    break;
+                }
+                tasks.push(record.view());
+                tenants.extend(record.tenant().map(|tenant| (id, tenant.to_owned())));
+            }
+            next = Some(id);
+        }
+        Answer::Found { tasks, tenants, next }
+    }
+
+    pub(in crate::tasks) fn accepts(&self, submitted: ClusterTime, kind: &str) -> bool {
+        self.since.is_none_or(|since| submitted >= since) && self.kind.as_ref().is_none_or(|wanted| wanted == kind)
+    }
+}
+
+impl TaskSearch {
+    /// Returns the names in the conditions.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.job.iter().chain(&self.schedule).chain(&self.filter.kind).chain([&self.prefix])
+    }
+
+    pub(crate) fn check(&self) -> Result<(), Refused> {
+        self.check_known()?;
+        self.filter.check()?;
+        self.names().try_for_each(|name| check_size(name.len(), MAX_KEY))
+    }
+}
+
+impl Tasks {
+    /// Returns a task as users see it.
+    pub(crate) fn view(&self, id: TaskId) -> Option<TaskView> {
+        self.records.get(&id).map(|stored| stored.record().view())
+    }
+
+    /// Returns a page of tasks with ids above `after`, oldest first. The page is shorter than `limit` if results are
+    /// large, and empty only at the end.
+    pub fn page(&self, after: TaskId, limit: u32) -> Vec<TaskView> {
+        page(self.records.range((Bound::Excluded(after), Bound::Unbounded)), limit)
+    }
+
+    /// Returns a page of tasks with ids below `before`, newest first. Its length follows the same rule.
+    pub(crate) fn newest(&self, before: Option<TaskId>, limit: u32) -> Vec<TaskView> {
+        page(self.records.range((Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded))).rev(), limit)
+    }
+
+    /// Returns the first tasks of a range that meet the conditions. `next` is the last task that was visited if there
+    /// may be more.
+    pub(crate) fn find(&self, search: &TaskSearch, range: TaskRange, limit: u32) -> Answer {
+        if let Err(refused) = search.check() {
+            return Answer::Refused(refused);
+        }
+        let bounds = match range {
+            TaskRange::After(after) => (Bound::Excluded(after), Bound::Unbounded),
+            TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
+        };
+        let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
+        let of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
+        // Only the last two conditions decode a record.
+        let is_meant = |id: TaskId, stored: &StoredTask| {
+            job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
+                && of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
+                && (!*roots || self.jobs.parent_of(id).is_none())
+                && (!*held || self.doubts.is_held(id))
+                && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))
+                && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))
+        };
+        filter.search_if(self.visited(filter, bounds), is_meant, range, limit)
+    }
+
+    /// Returns the task with this once key. A key that has outlived its record finds none.
+    pub(crate) fn find_by_key(&self, key: &str) -> Answer {
+        let found = self.records.once_keys().get(key).and_then(|&id| Some((id, self.records.get(&id)?)));
+        TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
+    }
+
+    /// Returns the last task of the newest work that was submitted with this once key. If its record is gone, the answer
+    /// has only its id, as `next`.
+    pub(crate) fn find_newest_by_key(&self, key: &str) -> Answer {
+        let last = self.newest_with_key(key);
+        match last.and_then(|id| Some((id, self.records.get(&id)?))) {
+            Some(found) => TaskFilter::default().search([found].into_iter(), TaskRange::Before(None), 1),
+            None => Answer::Found { tasks: Vec::new(), tenants: BTreeMap::new(), next: last },
+        }
+    }
+
+    /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them
+    /// passes a long backlog.
+    fn visited(
+        &self,
+        filter: &TaskFilter,
+        bounds: (Bound<TaskId>, Bound<TaskId>),
+    ) -> Box<dyn DoubleEndedIterator<Item = (TaskId, &StoredTask)> + '_> {
+        if filter.stages != [TaskStage::Assigned] || self.records.counts().assigned > VISITED_MAX as u64 {
+            return Box::new(self.records.range(bounds).map(|(&id, stored)| (id, stored)));
+        }
+        let mut held: Vec<TaskId> =
+            self.queues.granted().values().flatten().copied().filter(|id| bounds.contains(id)).collect();
+        held.sort_unstable();
+        Box::new(held.into_iter().filter_map(|id| Some((id, self.records.get(&id)?))))
+    }
+}
+
+/// Returns views of the first tasks, as many as fit into one answer.
+fn page<'a>(records: impl Iterator<Item = (&'a TaskId, &'a StoredTask)>, limit: u32) -> Vec<TaskView> {
+    let records = records.take(page_len(limit)).map(|(_, stored)| stored.record());
+    fitting_page(records, |record| record.shown_bytes()).map(|record| record.view()).collect()
+}
+
+/// The number of records that one search visits. Those in another stage cost some nanoseconds each.
+const VISITED_MAX: usize = 32_768;

@@ -1,0 +1,126 @@
+//! A survey of the work that may be stuck: the workers that waiting tasks need, and the schedules that skip runs.
+//!
+//! # Invariants
+//!
+//! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
+
+mod awaited;
+pub(crate) mod deadlocks;
+pub(crate) mod later;
+pub(crate) mod resources;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::bounds::{MAX_PAGE, MAX_PAGE_BYTES};
+use crate::tasks::features::schedules::SkippingSchedule;
+use crate::tasks::{Requirements, Tasks};
+use crate::types::TaskId;
+use crate::{Resources, State};
+
+/// The answer to [`Query::Survey`](crate::Query::Survey).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The tasks that are due and wait for a worker, in the order of their kinds.
+    pub demands: Vec<Demand>,
+    /// The schedules that skip runs, in the order of their names.
+    pub skipping: Vec<SkippingSchedule>,
+    /// True if there were too many tasks or schedules to look at all.
+    pub is_cut: bool,
+}
+
+/// Waiting tasks of one kind that need the same labels.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Demand {
+    /// The kind.
+    pub kind: String,
+    /// The labels.
+    pub labels: BTreeMap<String, String>,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// One of the tasks.
+    pub example: TaskId,
+}
+
+impl State {
+    /// Returns a survey of the kinds and schedules whose names begin with the prefix.
+    #[doc(hidden)]
+    pub fn survey(&self, prefix: &str) -> Survey {
+        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix, Demands::default());
+        let mut schedules = self.schedules.with_prefix(prefix);
+        let visited = schedules.by_ref().take(VISITED_MAX);
+        let skipping = visited.filter_map(|(name, record)| record.skipping(name, self.time)).take(MAX_PAGE).collect();
+        let demands = by_need.into_values().collect();
+        Survey { demands, skipping, is_cut: is_cut || schedules.next().is_some() }
+    }
+}
+
+impl Tasks {
+    fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
+        let may_count = !demands.by_resources || self.queues.waiting().has_resources();
+        let mut add = |need: &Requirements, tasks: usize, example: TaskId| {
+            // The members of a paused job need no worker.
+            if !self.jobs.pauses(example) {
+                demands.add(need, tasks, example);
+            }
+        };
+        let mut queues = self.queues.waiting().with_prefix(prefix).take_while(|_| may_count);
+        for (need, queue) in queues.by_ref().take(VISITED_MAX) {
+            add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
+        }
+        // A task under a limit, like that of a schedule, enters no queue while no worker can run it.
+        let mut blocked = self.permits.blocked(prefix);
+        for (need, task) in blocked.by_ref().take(VISITED_MAX) {
+            add(need, 1, task);
+        }
+        for task in self.queues.returned().iter().take(RETURNED_MAX) {
+            let need = self.records[task].record().requirements();
+            if need.kind.starts_with(prefix) {
+                add(&need, 1, *task);
+            }
+        }
+        demands.is_cut |=
+            queues.next().is_some() || blocked.next().is_some() || self.queues.returned().len() > RETURNED_MAX;
+        demands
+    }
+}
+
+/// The demands that were found so far.
+#[derive(Default)]
+struct Demands {
+    /// True if only tasks with resources count. Otherwise, resources are ignored.
+    by_resources: bool,
+    by_need: BTreeMap<(String, Labels, Resources), Demand>,
+    /// The size of all needs that were added, in bytes.
+    bytes: u64,
+    is_cut: bool,
+}
+
+type Labels = BTreeMap<String, String>;
+
+impl Demands {
+    fn add(&mut self, need: &Requirements, tasks: usize, example: TaskId) {
+        if self.by_resources && need.resources.is_empty() {
+            return;
+        }
+        if self.bytes > MAX_PAGE_BYTES as u64 {
+            self.is_cut = true;
+            return;
+        }
+        let resources = if self.by_resources { need.resources.clone() } else { Resources::default() };
+        let demand = self.by_need.entry((need.kind.clone(), need.labels.clone(), resources)).or_insert_with(|| {
+            self.bytes += need.bytes();
+            Demand { kind: need.kind.clone(), labels: need.labels.clone(), tasks: 0, example }
+        });
+        demand.tasks += tasks as u64;
+    }
+}
+
+/// The number of queues, of tasks under limits, and of schedules, that one survey visits.
+pub(in crate::tasks) const VISITED_MAX: usize = 16_384;
+
+/// The number of tasks between two attempts that one survey visits. Each record has to be decoded.
+const RETURNED_MAX: usize = 4_096;

@@ -1,0 +1,221 @@
+//! Deadlocks: tasks that wait for each other, directly or through the permits that they hold.
+//!
+//! The search builds a wait-for graph. It begins at the attempts that wait for a task, because plans and lines alone form
+//! no cycle. It removes each vertex that can go on, and then those that waited only for such ones. Every vertex that is
+//! left leads to a cycle.
+//!
+//! # Invariants
+//!
+//! * The tasks of a reported cycle go on only if one of them gives up or is ended, or if a limit or a line changes (D23 in
+//!   `docs/internals/rules.md`). A vertex that was not visited counts as one that can go on.
+//! * A prefix whose tasks are stuck only behind the cycles of others gets one of its own tasks, and nothing about the others.
+//! * One search follows a limited number of edges. It says if it has left something out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::tasks::Tasks;
+use crate::types::{JobId, TaskId};
+
+/// A cycle of waits, described by one of its running tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deadlock {
+    /// The running task.
+    pub task: TaskId,
+    /// Its kind.
+    pub kind: String,
+    /// The task for which it waits.
+    pub awaited: TaskId,
+    /// The reason why that task cannot end.
+    pub cause: DeadlockCause,
+}
+
+/// The link that closes a cycle of waits.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DeadlockCause {
+    /// The tasks wait for each other's ends.
+    Ends,
+    /// Waiting tasks hold all permits of this limit.
+    Limit(String),
+    /// A waiting task holds this [key](crate::tasks::TaskLimits::one_per).
+    OnePer(String),
+    /// All members that this job lets run are waiting.
+    Job(String),
+}
+
+/// The result of a search for one prefix.
+pub(crate) struct Deadlocks {
+    pub(crate) cycles: Vec<Deadlock>,
+    pub(crate) blocked: Option<(TaskId, String)>,
+    pub(crate) is_cut: bool,
+}
+
+/// A thing for which a task can wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::tasks) enum Vertex<'a> {
+    Task(TaskId),
+    Limit(&'a str),
+    /// A limit that keeps one permit for this task, as the tasks behind that one see it.
+    Claimed(&'a str, TaskId),
+    Key(&'a str),
+    Job(JobId),
+}
+
+/// The vertices for which one vertex waits.
+struct Edges<'a> {
+    to: Vec<Vertex<'a>>,
+    /// The number of them that may go on while this vertex is still stuck.
+    spare: usize,
+}
+
+/// The vertices that may be stuck.
+#[derive(Default)]
+struct Graph<'a> {
+    edges: BTreeMap<Vertex<'a>, Edges<'a>>,
+    is_cut: bool,
+}
+
+impl Tasks {
+    /// Returns the deadlocks that stop tasks whose kinds begin with the prefix.
+    pub(crate) fn deadlocks(&self, prefix: &str) -> Deadlocks {
+        let graph = self.stuck_graph(Vec::new());
+        let mut all = graph.cycles().filter_map(|cycle| self.deadlock_of(&cycle, prefix));
+        let cycles: Vec<_> = all.by_ref().take(DEADLOCKS_MAX).collect();
+        if cycles.is_empty() && !graph.edges.is_empty() {
+            return self.behind_hidden_cycles(prefix);
+        }
+        Deadlocks { cycles, blocked: None, is_cut: graph.is_cut || all.next().is_some() }
+    }
+
+    /// Looks for a task of the prefix that leads to a cycle of other tasks. It need not have started.
+    fn behind_hidden_cycles(&self, prefix: &str) -> Deadlocks {
+        let mut starts = self.permits.limited_tasks().chain(self.plans.dependents()).map(Vertex::Task);
+        let graph = self.stuck_graph(starts.by_ref().take(EDGES_MAX).collect());
+        let mut stuck = graph.edges.keys();
+        let blocked = stuck.by_ref().take(DECODED_MAX).find_map(|vertex| self.task_within(*vertex, prefix));
+        let has_more = graph.is_cut || starts.next().is_some() || stuck.next().is_some();
+        Deadlocks { cycles: Vec::new(), is_cut: blocked.is_none() && has_more, blocked }
+    }
+
+    /// Returns the task of a vertex and its kind, if that begins with the prefix.
+    fn task_within(&self, vertex: Vertex<'_>, prefix: &str) -> Option<(TaskId, String)> {
+        let Vertex::Task(task) = vertex else { return None };
+        Some((task, self.kind_of(task).filter(|kind| kind.starts_with(prefix))?))
+    }
+
+    /// Returns the reduced graph of the waiting attempts, and of the vertices in `open`.
+    fn stuck_graph<'a>(&'a self, mut open: Vec<Vertex<'a>>) -> Graph<'a> {
+        // Only a holder that waits can be stuck.
+        let mut holders = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
+        for task in self.reports.waiters().take(EDGES_MAX) {
+            let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.of(task).map(Vertex::Job));
+            held.for_each(|held| holders.entry(held).or_default().push(Vertex::Task(task)));
+            open.push(Vertex::Task(task));
+        }
+        let (mut graph, mut seen, mut followed) = (Graph::default(), BTreeSet::new(), 0);
+        while let Some(vertex) = open.pop().filter(|_| !graph.is_cut) {
+            if !seen.insert(vertex) {
+                continue;
+            }
+            let held_by = |held: Vertex<'a>, claimant: Option<TaskId>, most: Option<u32>| {
+                let all = holders.get(&held).into_iter().flatten().copied().chain(claimant.map(Vertex::Task));
+                (Vec::from_iter(all), most.map_or(usize::MAX, |most| most as usize))
+            };
+            let at_once = |name: &str| self.permits.limit(name).and_then(|limit| limit.at_once);
+            // The vertex is stuck if `needed` of the others are.
+            let (to, needed) = match vertex {
+                Vertex::Task(task) => (self.obstacles(task), 1),
+                Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
+                Vertex::Limit(name) => held_by(vertex, None, at_once(name)),
+                Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), at_once(name)),
+                Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
+            };
+            if let Some(spare) = to.len().checked_sub(needed) {
+                followed += to.len();
+                open.extend(&to);
+                graph.edges.insert(vertex, Edges { to, spare });
+                graph.is_cut = followed >= EDGES_MAX;
+            }
+        }
+        graph.reduce();
+        graph
+    }
+
+    /// Returns the things for which a task waits. It needs each of them.
+    pub(super) fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
+        let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
+        let earlier = earlier.map(|id| self.undo.task_of(id).filter(|_| self.workflows.is_closing(id)).unwrap_or(id));
+        let tasks = self
+            .reports
+            .awaited_by(task)
+            .into_iter()
+            .chain(earlier)
+            .chain(self.awaited_children(task))
+            .map(Vertex::Task);
+        let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);
+        tasks.chain(self.permits.obstacles(task)).chain(job).collect()
+    }
+
+    fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
+        let cause = cycle.iter().find_map(|vertex| match *vertex {
+            Vertex::Task(_) => None,
+            Vertex::Limit(name) | Vertex::Claimed(name, _) => Some(DeadlockCause::Limit(name.into())),
+            Vertex::Key(key) => Some(DeadlockCause::OnePer(key.into())),
+            Vertex::Job(job) => Some(DeadlockCause::Job(self.jobs.name(job).into())),
+        });
+        let (task, awaited, kind) = cycle.iter().find_map(|vertex| {
+            let (task, kind) = self.task_within(*vertex, prefix)?;
+            Some((task, self.reports.awaited_by(task)?, kind))
+        })?;
+        Some(Deadlock { task, kind, awaited, cause: cause.unwrap_or(DeadlockCause::Ends) })
+    }
+}
+
+impl<'a> Graph<'a> {
+    /// Removes all vertices that can go on.
+    fn reduce(&mut self) {
+        let mut waiters = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
+        for (from, edges) in &self.edges {
+            edges.to.iter().for_each(|to| waiters.entry(*to).or_default().push(*from));
+        }
+        let mut free: Vec<_> = waiters.keys().copied().filter(|vertex| !self.edges.contains_key(vertex)).collect();
+        while let Some(vertex) = free.pop() {
+            for waiter in waiters.remove(&vertex).unwrap_or_default() {
+                match self.edges.get_mut(&waiter) {
+                    Some(Edges { spare: 0, .. }) => {
+                        self.edges.remove(&waiter);
+                        free.push(waiter);
+                    }
+                    Some(edges) => edges.spare -= 1,
+                    None => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the cycles of a reduced graph. It follows one edge of each vertex, so a limit is in one cycle at most.
+    fn cycles(&self) -> impl Iterator<Item = Vec<Vertex<'a>>> {
+        let mut seen = BTreeSet::new();
+        self.edges.keys().filter_map(move |start| {
+            let (mut path, mut vertex) = (Vec::new(), *start);
+            while seen.insert(vertex) {
+                path.push(vertex);
+                vertex = *self.edges[&vertex].to.iter().find(|next| self.edges.contains_key(next))?;
+            }
+            let begin = path.iter().position(|visited| *visited == vertex)?;
+            Some(path.split_off(begin))
+        })
+    }
+}
+
+/// The number of edges that one search follows. A parent and its child under one limit have up to four.
+const EDGES_MAX: usize = 65_536;
+
+/// The number of stuck tasks whose records one search decodes, to find one of a prefix.
+const DECODED_MAX: usize = 4_096;
+
+/// The number of deadlocks in one answer.
+const DEADLOCKS_MAX: usize = 256;

@@ -1,0 +1,54 @@
+//! The labels and resources that tasks will need when they are due.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Labels, VISITED_MAX};
+use crate::Resources;
+use crate::bounds::MAX_PAGE_BYTES;
+use crate::tasks::Tasks;
+
+/// The answer to [`Query::LaterDemands`](crate::Query::LaterDemands).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LaterDemands {
+    /// The demands, in the order of their kinds.
+    pub demands: Vec<LaterDemand>,
+    /// True if there were too many to look at all.
+    pub is_cut: bool,
+}
+
+/// Tasks that are held back before their first attempt, and that need the same of a worker.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LaterDemand {
+    /// The kind.
+    pub kind: String,
+    /// The labels.
+    pub labels: Labels,
+    /// The amounts that each task asks for.
+    pub resources: Resources,
+    /// The number of tasks.
+    pub tasks: u64,
+}
+
+impl Tasks {
+    /// Returns the demands of the kinds that begin with the prefix. It visits no task.
+    pub(crate) fn later_demands(&self, prefix: &str) -> LaterDemands {
+        let (mut demands, mut bytes) = (Vec::<LaterDemand>::new(), 0);
+        let mut needs = self.queues.waiting().held_back(prefix);
+        for (need, tasks) in needs.by_ref().take(VISITED_MAX) {
+            let (kind, labels, resources) = (&need.kind, &need.labels, &need.resources);
+            // The needs of different tenants and jobs are side by side.
+            match demands.last_mut().filter(|it| (&it.kind, &it.labels, &it.resources) == (kind, labels, resources)) {
+                Some(same) => same.tasks += tasks,
+                None if bytes > MAX_PAGE_BYTES as u64 => return LaterDemands { demands, is_cut: true },
+                None => {
+                    bytes += need.bytes();
+                    let (kind, labels, resources) = (kind.clone(), labels.clone(), resources.clone());
+                    demands.push(LaterDemand { kind, labels, resources, tasks });
+                }
+            }
+        }
+        LaterDemands { demands, is_cut: needs.next().is_some() }
+    }
+}

@@ -1,0 +1,67 @@
+//! The state's part of the reasons why tasks wait.
+
+use crate::tasks::Tasks;
+use crate::tasks::life::holds::Hold;
+use crate::types::{ClusterTime, TaskId};
+use crate::waits::{Blocker, HoldCode, PendingTask, TaskHold, TaskWait, WaitEnd};
+use crate::{NodeSession, Requirements, State, TaskStage};
+
+impl State {
+    /// Returns those of these tasks that are pending, with their holds.
+    #[must_use]
+    pub fn pending_tasks(&self, tasks: &[TaskId]) -> Vec<PendingTask> {
+        tasks.iter().filter_map(|&id| self.pending_task(id)).take(TaskWait::MAX_TASKS).collect()
+    }
+
+    /// Returns the reasons that are known without a master.
+    pub(crate) fn waits(&self, tasks: &[TaskId]) -> Vec<TaskWait> {
+        let sessions: Vec<_> = self.nodes.sessions().iter().map(|(id, session)| session.for_master(id)).collect();
+        let is_drained = |NodeSession { node, outside, .. }: &NodeSession| {
+            self.pauses.is_drained(*node) || outside.as_ref().is_some_and(|it| self.pauses.is_drained(it.via))
+        };
+        let wait = |PendingTask { task, holds }| {
+            let need = Requirements::of(&task.spec).with_options(&task.options);
+            let workers = sessions.iter().map(|session| (session.node, &session.offer, is_drained(session)));
+            TaskWait { holds, ..TaskWait::from_offers(task.id, &need, workers) }
+        };
+        self.pending_tasks(tasks).into_iter().map(wait).collect()
+    }
+
+    fn pending_task(&self, id: TaskId) -> Option<PendingTask> {
+        let tasks = &self.tasks;
+        let task =
+            tasks.records.get(&id).filter(|it| it.stage() == TaskStage::Pending)?.record().for_master(&tasks.runners);
+        let is_early = task.not_before > self.time && task.not_before != ClusterTime::NEVER;
+        let holds = [
+            tasks.hold(id).map(|hold| tasks.with_end(id, hold, self.time)),
+            tasks.stopping.has(id).then(|| TaskHold::until(HoldCode::STOPPING, tasks.end_of([id]))),
+            tasks.undo.task_of(id).map(|undo| TaskHold::until(HoldCode::UNDO, tasks.end_of([undo]))),
+            self.pauses.is_paused(&task.spec.kind).then(|| TaskHold::new(HoldCode::PAUSED)),
+            is_early.then(|| TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(task.not_before))),
+        ];
+        Some(PendingTask { task, holds: holds.into_iter().flatten().collect() })
+    }
+}
+
+impl Tasks {
+    fn with_end(&self, id: TaskId, hold: Hold, now: ClusterTime) -> TaskHold {
+        match hold {
+            Hold::Plan => {
+                let plan = self.plans.view(id).unwrap_or_default();
+                TaskHold::until(HoldCode::PLAN, WaitEnd { time: plan.start, ..self.end_of(plan.after) })
+            }
+            Hold::Doubt => TaskHold::new(HoldCode::DOUBT),
+            Hold::Sleep => TaskHold::new(HoldCode::SLEEP),
+            Hold::Permit => {
+                let key_holder = self.limit_wait(id, now).and_then(|wait| wait.running);
+                TaskHold::until(HoldCode::PERMIT, self.end_of(key_holder))
+            }
+            Hold::Job => TaskHold::new(HoldCode::JOB),
+        }
+    }
+
+    fn end_of(&self, tasks: impl IntoIterator<Item = TaskId>) -> WaitEnd {
+        let blocker = |id| Some(Blocker::new(id, self.records.get(&id)?.record().spec().kind.clone()));
+        WaitEnd::after(tasks.into_iter().filter_map(blocker))
+    }
+}

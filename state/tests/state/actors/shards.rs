@@ -1,0 +1,118 @@
+//! The spreading of shards.
+
+use super::*;
+use state::dice::Dice;
+
+fn regions() -> SetId {
+    SetId::new(SetPurpose::Application, "regions")
+}
+
+fn look(world: &World) -> ShardSet {
+    world.state.query(&Query::Shards(ShardQuery::Set { set: regions(), known: None })).try_into().unwrap()
+}
+
+/// Releases all revoked shards, and returns the number of shards of each member.
+fn settle(world: &mut World) -> Vec<usize> {
+    while let Some((member, grant)) =
+        { look(world).grants().find(|(_, it)| it.is_revoked).map(|(of, it)| (of.session, it)) }
+    {
+        world.shards(&regions(), member, ShardAction::Release(vec![grant.fence]));
+    }
+    look(world).members.iter().map(|member| member.holding.grants.len()).collect()
+}
+
+#[test]
+fn shares_are_even_and_only_the_share_of_the_member_that_comes_or_goes_moves() {
+    for count in [1, 2, 7, 64] {
+        let (mut world, mut dice) = (World::new(), Dice(u64::from(count)));
+        for _ in 0..60 {
+            let before = look(&world);
+            let least = if before.members.len() < 2 || dice.below(2) == 0 {
+                world.join_set(&regions(), count, 0);
+                count as usize / (before.members.len() + 1)
+            } else {
+                let member = &before.members[dice.below(before.members.len() as u64) as usize];
+                let action = if dice.below(2) == 0 { ShardAction::Drain } else { ShardAction::Leave };
+                world.shards(&regions(), member.session, action);
+                member.holding.grants.len()
+            };
+            let shares = settle(&mut world);
+            assert_eq!(shares.iter().sum::<usize>(), count as usize);
+            assert!(shares.iter().max().unwrap() - shares.iter().min().unwrap() <= 1, "{shares:?}");
+            assert_eq!(look(&world).grants().filter(|(_, grant)| grant.fence.0 > before.revision.0).count(), least);
+        }
+        world.assert_restorable();
+    }
+}
+
+#[test]
+fn a_set_has_more_than_1024_members_only_since_version_8() {
+    let mut world = World::new();
+    // Single joins would check the whole state each time.
+    let register = Command::Register { ttl: Duration::from_secs(600) };
+    let members = (0..1_024).map(|_| {
+        let answer = world.state.apply(world.now, &register, &mut Vec::new());
+        let Answer::Registered(session) = answer else { panic!("{answer:?}") };
+        session
+    });
+    let members = members.collect();
+    world.state.restore_set(&regions(), members);
+    let late = world.register(Duration::from_secs(600));
+    let join = || ShardAction::Join { count: 1, value: "n".into(), version: 0 };
+    assert!(matches!(world.shards(&regions(), late, join()), Answer::Refused(Refused::Quota(_))));
+    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    assert_eq!(world.shards(&regions(), late, join()), Answer::Ok);
+    world.assert_restorable();
+}
+
+#[test]
+fn only_the_newest_code_holds_shards_while_it_runs() {
+    let mut world = World::new();
+    let [_, newer, _] = [1, 2, 1].map(|version| world.join_set(&regions(), 4, version));
+    assert_eq!(settle(&mut world), [0, 4, 0]);
+    world.kill_session(newer);
+    assert_eq!(settle(&mut world), [2, 2]);
+}
+
+#[test]
+fn after_a_restoration_shards_wait_for_the_sessions_of_their_former_holders() {
+    let mut world = World::new();
+    let former = world.join_set(&regions(), 2, 0);
+    world.state.succeed(NodeId(1), |last| last + LEAP);
+    world.advance(Duration::from_secs(300));
+    world.client = world.register(Duration::from_secs(3600));
+    assert_eq!(world.shards(&regions(), former, ShardAction::Leave), Answer::Refused(Refused::NoSession(former)));
+    let next = world.join_set(&regions(), 2, 0);
+    let held = |world: &World| look(world).grants().filter(|(member, _)| member.session == next).count();
+    assert_eq!(held(&world), 0);
+    world.advance(Duration::from_secs(300));
+    world.expire();
+    assert_eq!(held(&world), 2);
+}
+
+#[test]
+fn a_shard_is_stuck_a_minute_after_its_revocation_or_after_the_upgrade() {
+    let mut world = World::new();
+    let holder = world.join_set(&regions(), 6, 0);
+    let stuck_after = |world: &mut World, seconds| {
+        world.advance(Duration::from_secs(seconds));
+        world.client = world.register(Duration::from_secs(600));
+        world.assert_restorable();
+        world.state.stalls("reg").shards.pop().map(|stuck| (stuck.session, stuck.count, stuck.ago.as_secs()))
+    };
+    world.join_set(&regions(), 6, 0);
+    assert_eq!(stuck_after(&mut world, 100), None);
+    (2..=Version::V8.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    assert_eq!(stuck_after(&mut world, 59), None);
+    world.join_set(&regions(), 6, 0);
+    assert_eq!(stuck_after(&mut world, 1), Some((holder, 3, 60)));
+    assert_eq!(stuck_after(&mut world, 60), Some((holder, 4, 120)));
+    assert_eq!(world.state.stalls("other"), Stalls::default());
+    settle(&mut world);
+    assert_eq!(stuck_after(&mut world, 0), None);
+}
+
+#[test]
+fn the_shard_of_a_key_never_changes() {
+    assert_eq!(shard_of(b"123456789", 1000), 0xe306_9283 % 1000);
+}

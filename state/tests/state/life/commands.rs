@@ -1,0 +1,22 @@
+//! The beginning of a command, which outlasts its input (D53).
+
+use super::*;
+use state::access::EXEC;
+
+#[test]
+fn only_a_done_command_keeps_the_beginning_of_its_input() {
+    for (version, kind, kept) in [(Version::V9, EXEC, Some(256)), (Version::V9, "a", None), (Version::V8, EXEC, None)] {
+        let mut world = World::with_version(version);
+        let id = world.submit(TaskSpec::new(kind, format!(r#"{{"command":["{}"]}}"#, "x".repeat(1_000)).into_bytes()));
+        let fence = world.assign(id, 1);
+        assert_eq!(world.details(id).input_start.is_some(), version == Version::V9);
+        world.finish(id, fence, done(""));
+        world.reload();
+        world.apply(Command::Raise { version: Version::V9 });
+        assert_eq!(world.details(id).input_start.map(|start| start.len()), kept, "{kind} in version {version}");
+
+        let stored =
+            world.state.parts().tasks.details(&[id], TaskPart::Input, world.state.time()).remove(0).unwrap().definition;
+        assert_eq!((stored.spec.payload.len(), stored.options.input_start), (0, None));
+    }
+}

@@ -1,0 +1,208 @@
+//! The options of tasks, as they are given and as earlier releases write them.
+
+use super::*;
+
+fn of_tenant(tenant: &str) -> Options {
+    with_fields!(Options { tenant: Some(tenant.into()), ..Options::new() })
+}
+
+/// Returns options that no old form can hold.
+fn numbered() -> Options {
+    with_fields!(Options { is_detached: true, ..of_tenant("ada") })
+}
+
+/// Returns each operation that carries a definition.
+fn carriers(options: Options, plan: TaskPlan, fence: Fence) -> [Operation; 3] {
+    let definition = with_fields!(TaskDefinition { plan, options, ..task().into() });
+    let schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), definition.clone()));
+    [
+        Operation::submit(vec![definition.clone()]),
+        Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) }),
+        Operation::AddUndo { task: TaskId(1), fence, by: Box::new(definition) },
+    ]
+}
+
+/// Returns the options of the three tasks that come from the carriers in a cluster of this version.
+fn carried(options: Options, version: Version) -> [Options; 3] {
+    let mut world = World::with_version(version);
+    let first = world.submit(task());
+    let fence = world.assign(first, 1);
+    for operation in carriers(options, TaskPlan::default(), fence) {
+        world.client(if operation.since() > version { operation.downgraded(version).unwrap() } else { operation });
+    }
+    world.reload();
+    world.client(Operation::Schedule(ScheduleOperation::Run("s".into())));
+    world.finish(first, fence, failed("no", false));
+    world.reload();
+    [2, 3, 4].map(|task| world.details(TaskId(task)).definition.options)
+}
+
+fn submit(world: &mut World, spec: TaskSpec, place: u32, options: Options) -> Answer {
+    world.client(Operation::SubmitWith {
+        tasks: vec![spec],
+        plans: [].into(),
+        options: [(place, options.into())].into(),
+    })
+}
+
+/// Returns the task as the master gets it with its first grant.
+fn granted(world: &mut World, task: TaskId) -> LiveTask {
+    world.assign(task, 1);
+    world.state.master_view(Epoch(1)).tasks.into_iter().find(|live| live.id == task).unwrap()
+}
+
+#[test]
+fn options_outlast_a_snapshot_and_reach_the_master_whatever_the_size_of_the_input() {
+    let given = with_fields!(Options { trace: Some("00-1".into()), replay_of: Some(TaskId(9)), ..numbered() });
+    for size in [0, state::wire::MAX_VALUE] {
+        let mut world = World::dated();
+        submit(&mut world, TaskSpec::new("a", vec![7; size]), 0, given.clone());
+        world.reload();
+        let need = Requirements::of(&task()).for_tenant(Some("ada"));
+        assert_eq!(world.state.waiting_tasks().queue(&need).map(|queue| queue.len()), Some(1));
+        assert_eq!(granted(&mut world, TaskId(1)).options.unpack(), given);
+        world.reload();
+    }
+}
+
+#[test]
+fn the_labels_and_once_keys_of_earlier_releases_become_options() {
+    let mut world = World::dated();
+    let mut spec = TaskSpec { once_key: Some(compat::attached_key("s7", 1)), ..task() };
+    spec.set_tenant("ada");
+    spec.needs.insert(TaskSpec::TRACE.into(), "00-1".into());
+    let id = world.submit(spec);
+    let LiveTask { spec, options, .. } = granted(&mut world, id);
+    assert_eq!(
+        options.unpack(),
+        with_fields!(Options { trace: Some("00-1".into()), attached_to: Some(SessionId(7)), ..of_tenant("ada") })
+    );
+    assert!(spec.needs.is_empty());
+    let described = world.state.query(&Query::Describe { tasks: vec![id], with_input: false });
+    let described = Vec::<Option<Description>>::try_from(described).unwrap().remove(0).unwrap();
+    assert_eq!(described.spec.tenant(), Some("ada"), "released programs read it there");
+}
+
+#[test]
+fn options_without_a_task_or_with_a_bad_text_are_refused() {
+    let mut world = World::dated();
+    for (place, tenant) in [(1, "ada".to_owned()), (0, String::new()), (0, "a".repeat(257))] {
+        let answer = submit(&mut world, task(), place, of_tenant(&tenant));
+        assert!(matches!(answer, Answer::Refused(_)), "{answer:?}");
+    }
+}
+
+#[test]
+fn submissions_schedules_and_undo_records_carry_all_options() {
+    let scheduled = with_fields!(Options { schedule: Some("s".into()), ..numbered() });
+    assert_eq!(carried(numbered(), Version::NEWEST), [numbered(), scheduled, numbered()]);
+}
+
+#[test]
+fn an_old_cluster_gets_the_options_that_it_can_hold_or_nothing() {
+    for version in (3..8).map(Version) {
+        assert_eq!(carried(of_tenant("ada"), version).map(|it| it.tenant.unwrap()), ["ada"; 3]);
+        let refused = carriers(numbered(), TaskPlan::default(), Fence(1)).map(|it| it.downgraded(version));
+        assert_eq!(refused, [None, None, None]);
+    }
+}
+
+#[test]
+fn each_operation_with_a_chosen_keep_has_a_form_for_an_old_cluster() {
+    let operations = |has_chosen_keep| {
+        let (options, fence) = (with_fields!(Options { has_chosen_keep, ..numbered() }), Fence(1));
+        let chosen = with_fields!(TaskDefinition { options: options.clone(), ..task().into() });
+        let (hook, tasks) = (Some(Box::new(Hook::from(chosen.clone()))), vec![JobTask::new(chosen.clone(), "")]);
+        let settings = vec![JobSetting::OnFailure(hook.clone())];
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), task().into()));
+        schedule.on_failure = hook;
+        let part =
+            Box::new(with_fields!(NewChildren { undo: Some(chosen.clone()), ..NewChildren::new(1, 1, tasks.clone()) }));
+        let job = |action| Operation::Job(JobRef::new("j", None), action);
+        let step = |action| Operation::Step { task: TaskId(1), name: "s".into(), action };
+        carriers(options, TaskPlan::default(), fence).into_iter().chain([
+            Operation::Schedule(ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(1) }),
+            job(JobAction::Open(Box::new(with_fields!(NewJob { settings: settings.clone(), ..NewJob::new() })))),
+            job(JobAction::Configure(settings)),
+            job(JobAction::Add { first: 1, tasks }),
+            step(StepAction::Undo { fence, by: Box::new(chosen) }),
+            step(StepAction::Children { fence, part }),
+        ])
+    };
+    for (chosen, plain) in operations(true).zip(operations(false)) {
+        assert_eq!((chosen.since(), chosen.downgraded(Version::V8)), (Version::V9, Some(plain)));
+    }
+    let options = with_fields!(Options { has_chosen_keep: true, ..Options::new() });
+    for version in (3..=9).map(Version) {
+        assert_eq!(carried(options.clone(), version).map(|it| it.has_chosen_keep), [version == Version::V9; 3]);
+    }
+    assert_eq!(Hook::from(with_fields!(TaskDefinition { options, ..task().into() })).check(), Ok(()));
+}
+
+#[test]
+fn a_trace_gives_way_to_an_old_cluster() {
+    let options =
+        with_fields!(Options { trace: Some("00-1".into()), trace_state: Some("a=1".into()), ..Options::new() });
+    let [traced, ..] = carriers(options, TaskPlan::default(), Fence(1));
+    for version in [Version::FIRST, Version::V3, Version::V4] {
+        assert_eq!(traced.clone().downgraded(version).unwrap().since(), version);
+    }
+}
+
+#[test]
+fn options_of_a_later_release_and_misplaced_plans_are_refused_with_codes() {
+    let mut world = World::with_version(Version::NEWEST);
+    let mut code = |operation| match world.client(operation) {
+        Answer::Refused(Refused::Coded(refusal)) => Some(refusal.code),
+        _ => None,
+    };
+    let later = {
+        let unknown_field = vec![(999_u16, wire::encode(&true, 10).unwrap())];
+        wire::decode::<Options>(&wire::encode(&unknown_field, 100).unwrap(), 100).unwrap()
+    };
+    for operation in carriers(later, TaskPlan::default(), Fence(1)) {
+        assert!(operation.since() > Version::NEWEST);
+        assert_eq!(code(operation), Some(RefusalCode::UNKNOWN_FIELD));
+    }
+    let plan = TaskPlan { start: Some(When::At(UnixTime(DATE))), ..TaskPlan::default() };
+    let codes = carriers(Options::new(), plan, Fence(1)).map(code);
+    assert_eq!(codes, [None, Some(RefusalCode::PLANNED_SCHEDULE), Some(RefusalCode::PLANNED_UNDO)]);
+}
+
+#[test]
+fn a_task_that_survives_outages_has_nothing_that_relies_on_its_stop() {
+    let surviving =
+        |hours: u64| with_fields!(Options { survive_outage: Duration::from_secs(hours * 3600), ..Options::new() });
+    let refused = |code| Answer::Refused(state::Refusal::new(code).into());
+    let mut world = World::with_version(Version::V8);
+    assert!(matches!(submit(&mut world, task(), 0, surviving(24)), Answer::Submitted(_)));
+    assert_eq!(submit(&mut world, task(), 0, surviving(25)), refused(RefusalCode::LONG_OUTAGE));
+    let once = TaskSpec { delivery: state::Delivery::AtMostOnce, retries: 0, ..task() };
+    assert_eq!(submit(&mut world, once, 0, surviving(1)), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
+
+    let fence = world.assign(TaskId(1), 1);
+    let (mut keyed, mut limited) = (TaskPlan::default(), TaskPlan::default());
+    keyed.limits.one_per = Some("key".into());
+    limited.limits.names.insert("not set yet".into());
+    for operation in [keyed, limited].into_iter().flat_map(|plan| carriers(surviving(1), plan, fence)) {
+        assert_eq!(world.client(operation), refused(RefusalCode::EXCLUSIVE_SURVIVOR));
+    }
+    let [.., undo] = carriers(Options::new(), TaskPlan::default(), fence);
+    assert_eq!(world.client(undo), refused(RefusalCode::UNDONE_SURVIVOR));
+}
+
+#[test]
+fn a_schedule_of_survivors_is_accepted_only_if_it_can_submit() {
+    let mut world = World::with_version(Version::V8);
+    let mut survivor = TaskDefinition::from(task());
+    survivor.options.survive_outage = Duration::from_secs(60);
+    let refused = || Answer::Refused(state::Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
+    for (overlap, answer) in [(Overlap::Skip, refused()), (Overlap::Queue, refused()), (Overlap::Parallel, Answer::Ok)]
+    {
+        let mut schedule = Box::new(ScheduleDefinition::new(Timing::Every(Duration::from_secs(60)), survivor.clone()));
+        schedule.overlap = overlap;
+        let define = ScheduleOperation::Define { name: "s".into(), schedule, next: UnixTime(u64::MAX / 2) };
+        assert_eq!(world.client(Operation::Schedule(define)), answer);
+    }
+    assert!(matches!(world.client(Operation::Schedule(ScheduleOperation::Run("s".into()))), Answer::Submitted(_)));
+}

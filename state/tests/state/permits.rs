@@ -1,0 +1,437 @@
+//! Tests of limits by name: which tasks may run, in which order, and that none is forgotten in line.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::random::Chance;
+use super::*;
+use state::coverage::sized;
+use state::types::Fence;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn limits(names: &[&str], one_per: Option<&str>) -> TaskLimits {
+    TaskLimits { names: names.iter().copied().map(str::to_owned).collect(), one_per: one_per.map(str::to_owned) }
+}
+
+fn try_submit(world: &mut World, spec: TaskSpec, plan: TaskPlan) -> Answer {
+    world.client(Operation::SubmitPlanned { tasks: vec![spec], plans: [(0, plan)].into() })
+}
+
+fn submit(world: &mut World, spec: TaskSpec, plan: TaskPlan) -> TaskId {
+    match try_submit(world, spec, plan) {
+        Answer::Submitted(tasks) => tasks[0].task,
+        other => panic!("not submitted: {other:?}"),
+    }
+}
+
+/// Submits a task that names limits.
+fn limited(world: &mut World, names: &[&str], one_per: Option<&str>) -> TaskId {
+    submit(world, TaskSpec::new("a", ""), TaskPlan { limits: limits(names, one_per), ..TaskPlan::default() })
+}
+
+fn set(world: &mut World, name: &str, limit: Limit) {
+    let set = LimitOperation::Set { name: name.into(), limit };
+    assert_eq!(world.client(Operation::Limit(set)), Answer::Ok);
+}
+
+fn at_once(count: u32) -> Limit {
+    Limit { at_once: Some(count), rate: None }
+}
+
+fn per_minute(starts: u32) -> Limit {
+    Limit { at_once: None, rate: Some(Rate { starts, per: 60 * SECOND }) }
+}
+
+/// Returns the tasks that the master can place.
+fn ready(world: &World) -> BTreeSet<TaskId> {
+    let MasterView { waiting, returned, .. } = world.state.master_view(Epoch(1));
+    waiting.ids().chain(returned.map(|task| task.id)).collect()
+}
+
+fn pass(world: &mut World, span: Duration) {
+    world.advance(span);
+    world.apply(Command::Renew { sessions: vec![world.worker] });
+    world.expire();
+}
+
+/// Checks that a snapshot image restores the same state.
+fn check_image(world: &World) {
+    let mut restore = Restore::default();
+    world.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
+    assert_eq!(restore.finish().unwrap(), world.state);
+}
+
+fn view(world: &World, name: &str) -> LimitView {
+    match world.state.query(&Query::Limit(name.into())) {
+        Answer::Limits(limits) => limits[0].clone(),
+        other => panic!("no limit: {other:?}"),
+    }
+}
+
+#[test]
+fn so_many_tasks_run_at_once_and_the_next_follows_in_the_same_entry() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(2));
+    let [one, two, three] = [0; 3].map(|_| limited(&mut world, &["ceph"], None));
+    assert_eq!(ready(&world), [one, two].into());
+    assert!(matches!(world.assign_raw(three, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
+    let fence = world.assign(one, 1);
+    let Answer::LimitWait(Some(wait)) = world.state.query(&Query::LimitWait(three)) else { panic!("it waits") };
+    assert_eq!((wait.limits[0].taken, wait.limits[0].waiting), (2, 1));
+    world.finish(one, fence, done("out"));
+    assert!(world.changes.contains(&ClusterChange::Due(three)));
+    assert_eq!(ready(&world), [two, three].into());
+    assert_eq!(world.state.query(&Query::LimitWait(three)), Answer::LimitWait(None));
+}
+
+#[test]
+fn the_highest_priority_comes_first_then_the_oldest() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(1));
+    let mut submit = |priority| {
+        let plan = TaskPlan { limits: limits(&["ceph"], None), ..TaskPlan::default() };
+        submit(&mut world, TaskSpec { priority, ..TaskSpec::new("a", "") }, plan)
+    };
+    let [first, old, young, urgent] = [0, 0, 0, 5].map(&mut submit);
+    for task in [urgent, first, old, young] {
+        assert_eq!(ready(&world), [task].into());
+        world.client(Operation::Cancel { task, reason: String::new() });
+    }
+}
+
+#[test]
+fn an_urgent_task_takes_the_permit_of_one_that_still_waits_for_a_worker() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(1));
+    for limits in [limits(&["ceph"], None), limits(&[], Some("customer-17"))] {
+        let mut submit = |priority| {
+            let plan = TaskPlan { limits: limits.clone(), ..TaskPlan::default() };
+            submit(&mut world, TaskSpec { priority, backoff: Duration::ZERO, ..TaskSpec::new("a", "") }, plan)
+        };
+        let [slow, urgent] = [0, 5].map(&mut submit);
+        assert_eq!(ready(&world), [urgent].into());
+        assert!(matches!(world.assign_raw(slow, 1, world.worker), Answer::Refused(Refused::Conflict { .. })));
+        world.client(Operation::Cancel { task: urgent, reason: String::new() });
+        let fence = world.assign(slow, 1);
+        world.finish(slow, fence, failed("no", true));
+        assert_eq!(ready(&world), [slow].into());
+        let plan = TaskPlan { limits: limits.clone(), ..TaskPlan::default() };
+        let next = self::submit(&mut world, TaskSpec { priority: 1, ..TaskSpec::new("a", "") }, plan.clone());
+        assert!(world.changes.contains(&ClusterChange::HeldBack(slow)), "the master knows it already");
+        world.assign(next, 1);
+        let last = self::submit(&mut world, TaskSpec { priority: 9, ..TaskSpec::new("a", "") }, plan);
+        assert_eq!(ready(&world), BTreeSet::new(), "a task that runs keeps its permit");
+        for task in [slow, next, last] {
+            world.client(Operation::Cancel { task, reason: String::new() });
+        }
+    }
+}
+
+#[test]
+fn a_paused_kind_leaves_its_permits_to_others() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(1));
+    let plan = TaskPlan { limits: limits(&["ceph"], Some("customer-17")), ..TaskPlan::default() };
+    let [first, second, other] = ["a", "a", "b"]
+        .map(|kind| submit(&mut world, TaskSpec { backoff: Duration::ZERO, ..TaskSpec::new(kind, "") }, plan.clone()));
+    let fence = world.assign(first, 1);
+    world.finish(first, fence, failed("no", true));
+    assert_eq!(ready(&world), [first].into());
+    assert_eq!(world.client(Operation::Pause(PauseOperation::PauseKind("a".into()))), Answer::Ok);
+    assert!(world.changes.contains(&ClusterChange::HeldBack(first)));
+    assert_eq!(ready(&world), [other].into());
+    check_image(&world);
+    let fence = world.assign(other, 1);
+    assert_eq!(world.client(Operation::Pause(PauseOperation::DrainKind("a".into()))), Answer::Ok);
+    assert_eq!(ready(&world), BTreeSet::new(), "its permit is taken now");
+    world.finish(other, fence, done("out"));
+    assert_eq!(ready(&world), [first].into());
+    world.client(Operation::Cancel { task: first, reason: String::new() });
+    assert_eq!(ready(&world), [second].into());
+}
+
+#[test]
+fn a_pause_of_very_many_tasks_takes_several_steps() {
+    let mut world = World::with_worker();
+    let plan = TaskPlan { limits: limits(&["unset"], None), ..TaskPlan::default() };
+    let count = bounds::MAX_EXPIRED_AT_ONCE + 10;
+    let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
+    world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", ""); count], plans });
+    let settle = |world: &mut World| {
+        (0..2).for_each(|_| drop(world.expire()));
+        ready(world).len()
+    };
+    assert_eq!(settle(&mut world), count);
+    world.client(Operation::Pause(PauseOperation::PauseKind("a".into())));
+    assert_eq!(ready(&world).len(), 10);
+    assert_eq!(world.state.next_expiry(), ClusterTime(0), "the master proposes the next step at once");
+    check_image(&world);
+    assert_eq!(settle(&mut world), 0);
+    world.client(Operation::Pause(PauseOperation::ResumeKind("a".into())));
+    check_image(&world);
+    assert_eq!(settle(&mut world), count);
+}
+
+#[test]
+fn one_task_runs_for_each_key_and_holds_up_no_other() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(2));
+    let [first, second] = [0; 2].map(|_| limited(&mut world, &["ceph"], Some("customer-17")));
+    let other = limited(&mut world, &["ceph"], Some("customer-18"));
+    assert_eq!(ready(&world), [first, other].into());
+    let Answer::LimitWait(Some(wait)) = world.state.query(&Query::LimitWait(second)) else { panic!("it waits") };
+    assert_eq!((wait.one_per.as_deref(), wait.running), (Some("customer-17"), Some(first)));
+    let fence = world.assign(first, 1);
+    world.finish(first, fence, done("out"));
+    assert_eq!(ready(&world), [second, other].into());
+}
+
+#[test]
+fn a_task_takes_all_permits_or_none_and_is_not_overtaken() {
+    let mut world = World::with_worker();
+    ["disk", "net"].into_iter().for_each(|name| set(&mut world, name, at_once(1)));
+    let disk = limited(&mut world, &["disk"], None);
+    let both = limited(&mut world, &["disk", "net"], None);
+    let net = limited(&mut world, &["net"], None);
+    assert_eq!(ready(&world), [disk].into(), "the younger one would let the older one starve");
+    world.client(Operation::Cancel { task: disk, reason: String::new() });
+    assert_eq!(ready(&world), [both].into());
+    world.client(Operation::Cancel { task: both, reason: String::new() });
+    assert_eq!(ready(&world), [net].into());
+}
+
+#[test]
+fn a_retry_lines_up_again_and_lets_others_pass_meanwhile() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(1));
+    let [failing, other] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
+    let fence = world.assign(failing, 1);
+    world.finish(failing, fence, failed("no", true));
+    assert!(world.changes.contains(&ClusterChange::HeldBack(failing)));
+    assert_eq!(ready(&world), [other].into());
+    let fence = world.assign(other, 1);
+    pass(&mut world, 2 * SECOND);
+    assert_eq!(ready(&world), BTreeSet::new());
+    assert!(matches!(world.assign_raw(failing, 2, world.worker), Answer::Refused(_)));
+    world.finish(other, fence, done("out"));
+    let is_back = |change: &ClusterChange| matches!(change, ClusterChange::Readmitted(task) if task.id == failing);
+    assert!(world.changes.iter().any(is_back));
+    assert_eq!(ready(&world), [failing].into());
+    world.assign(failing, 2);
+}
+
+#[test]
+fn a_rate_counts_starts_and_not_permits() {
+    let mut world = World::with_worker();
+    set(&mut world, "mailer", per_minute(2));
+    let tasks: Vec<TaskId> = (0..5).map(|_| limited(&mut world, &["mailer"], None)).collect();
+    // Without a worker, no more tasks get a permit, however much time passes. Otherwise all would start together.
+    pass(&mut world, 300 * SECOND);
+    assert_eq!(ready(&world), tasks[..2].iter().copied().collect());
+    for &task in &tasks[..2] {
+        let fence = world.assign(task, 1);
+        world.finish(task, fence, done("out"));
+    }
+    assert_eq!((ready(&world), view(&world, "mailer").started), (BTreeSet::new(), 2));
+    pass(&mut world, 60 * SECOND);
+    assert_eq!(ready(&world), tasks[2..4].iter().copied().collect());
+}
+
+#[test]
+fn a_limit_counts_from_the_moment_it_is_set_and_stops_nothing() {
+    let mut world = World::with_worker();
+    let [one, two] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
+    assert_eq!((ready(&world), view(&world, "ceph").limit), ([one, two].into(), None));
+    world.assign(one, 1);
+    set(&mut world, "ceph", at_once(1));
+    let three = limited(&mut world, &["ceph"], None);
+    assert_eq!(ready(&world), [two].into(), "it has its permit already");
+    world.client(Operation::Cancel { task: two, reason: String::new() });
+    assert_eq!(ready(&world), BTreeSet::new());
+    assert_eq!(world.client(Operation::Limit(LimitOperation::Remove("ceph".into()))), Answer::Ok);
+    assert_eq!(ready(&world), [three].into());
+    let again = world.client(Operation::Limit(LimitOperation::Remove("ceph".into())));
+    assert_eq!(again, Answer::Refused(Refused::NotFound));
+}
+
+#[test]
+fn a_task_lines_up_when_its_plan_is_fulfilled() {
+    let mut world = World::with_worker();
+    set(&mut world, "ceph", at_once(1));
+    let plan = TaskPlan { start: Some(When::In(SECOND)), limits: limits(&["ceph"], None), ..TaskPlan::default() };
+    let late = submit(&mut world, TaskSpec::new("a", ""), plan);
+    let early = limited(&mut world, &["ceph"], None);
+    assert_eq!(ready(&world), [early].into());
+    pass(&mut world, SECOND);
+    assert_eq!(ready(&world), [early].into());
+    world.client(Operation::Cancel { task: early, reason: String::new() });
+    assert_eq!(ready(&world), [late].into());
+}
+
+#[test]
+fn a_dead_task_keeps_the_names_of_its_limits_for_a_replay() {
+    let mut world = World::with_worker();
+    let [dead, success] = [0; 2].map(|_| limited(&mut world, &["ceph"], None));
+    for (task, outcome) in [(dead, failed("no", false)), (success, done("out"))] {
+        let fence = world.assign(task, 1);
+        world.finish(task, fence, outcome);
+    }
+    let query = Query::Describe { tasks: vec![dead, success], with_input: false };
+    let Answer::Descriptions(known) = world.state.query(&query) else { panic!("no descriptions") };
+    let known: Vec<TaskLimits> = known.into_iter().map(|known| known.unwrap().limits).collect();
+    assert_eq!(known, [limits(&["ceph"], None), TaskLimits::default()]);
+    world.client(Operation::ForgetTasks(vec![dead]));
+    assert_eq!(world.state.query(&Query::Limits { after: None, limit: 9 }), Answer::Limits(Vec::new()));
+}
+
+#[test]
+fn limits_that_make_no_sense_are_refused() {
+    let mut world = World::new();
+    for limit in [Limit::default(), at_once(0), per_minute(0)] {
+        let set = LimitOperation::Set { name: "a".into(), limit };
+        assert!(matches!(world.client(Operation::Limit(set)), Answer::Refused(Refused::Invalid(_))), "{limit:?}");
+    }
+    let many: Vec<String> = (0..=bounds::MAX_TASK_LIMITS).map(|number| number.to_string()).collect();
+    let long = "x".repeat(bounds::MAX_KIND + 1);
+    for names in [many.iter().map(String::as_str).collect(), vec![""], vec![long.as_str()]] {
+        let plan = TaskPlan { limits: limits(&names, None), ..TaskPlan::default() };
+        assert!(matches!(try_submit(&mut world, TaskSpec::new("a", ""), plan), Answer::Refused(_)), "{names:?}");
+    }
+    let command = Command::Client {
+        session: SessionId(1),
+        seq: Seq(1),
+        first_incomplete: Seq(1),
+        operation: Operation::Limit(LimitOperation::Remove("a".into())),
+    };
+    assert_eq!(command.since(), Version::V3);
+}
+
+#[test]
+fn no_limit_is_exceeded_and_no_task_is_forgotten() {
+    for seed in 0..sized(3, 15) {
+        let mut run = Run::new(seed);
+        (0..150).for_each(|_| run.step());
+        run.finish_all();
+    }
+}
+
+/// A state with random tasks under limits, and a simple model of what runs.
+struct Run {
+    world: World,
+    chance: Chance,
+    tasks: BTreeMap<TaskId, TaskLimits>,
+    /// The tasks that run, with their fences.
+    running: BTreeMap<TaskId, Fence>,
+    /// The end of the present window of `rate`, and the starts in it.
+    window: (ClusterTime, u32),
+}
+
+/// The greatest number of tasks that name each limit and run at once. There are four starts in ten seconds for `rate`.
+const AT_ONCE: [(&str, usize); 3] = [("one", 1), ("two", 2), ("rate", 3)];
+
+impl Run {
+    fn new(seed: u64) -> Self {
+        let mut world = World::with_worker();
+        for (name, count) in AT_ONCE {
+            let rate = (name == "rate").then_some(Rate { starts: 4, per: 10 * SECOND });
+            set(&mut world, name, Limit { at_once: Some(count as u32), rate });
+        }
+        let (tasks, running) = (BTreeMap::new(), BTreeMap::new());
+        Self { world, chance: Chance::new(seed), tasks, running, window: (ClusterTime(0), 0) }
+    }
+
+    fn step(&mut self) {
+        let some = self.chance.pick(&self.tasks.keys().copied().collect::<Vec<_>>());
+        let running = self.chance.pick(&self.running.iter().map(|(&task, &fence)| (task, fence)).collect::<Vec<_>>());
+        match (self.chance.below(10), some, running) {
+            (0..=2, ..) => self.submit(),
+            (3..=5, ..) => self.assign(),
+            (6, _, Some((task, fence))) => self.end(task, fence, done("out")),
+            (7, _, Some((task, fence))) => {
+                let retry = !self.chance.one_in(3);
+                self.end(task, fence, failed("no", retry));
+            }
+            (8, Some(task), _) if self.chance.one_in(3) => {
+                self.world.client(Operation::Cancel { task, reason: String::new() });
+                self.running.remove(&task);
+            }
+            (8, _, Some((task, fence))) => {
+                self.world.release(task, fence, ReleaseCause::HandedBack);
+                self.running.remove(&task);
+            }
+            _ => {
+                let span = Duration::from_millis([0, 100, 1_000, 2_500][self.chance.below(4)]);
+                pass(&mut self.world, span);
+            }
+        }
+        if self.chance.one_in(15) {
+            let is_paused = self.chance.one_in(2);
+            self.pause(is_paused);
+        }
+        if self.chance.one_in(20) {
+            check_image(&self.world);
+        }
+    }
+
+    fn submit(&mut self) {
+        let names: Vec<&str> =
+            AT_ONCE.iter().map(|(name, _)| *name).filter(|_| self.chance.one_in(2)).chain(["unset"]).collect();
+        let one_per = self.chance.one_in(2).then(|| ["x", "y"][self.chance.below(2)]);
+        let limits = limits(&names, one_per);
+        let start = self.chance.one_in(5).then_some(When::In(SECOND));
+        let kind = ["a", "b"][self.chance.below(2)];
+        let spec = TaskSpec { priority: self.chance.below(3) as i32, ..TaskSpec::new(kind, "") };
+        let task = submit(&mut self.world, spec, TaskPlan { start, limits: limits.clone(), ..TaskPlan::default() });
+        self.tasks.insert(task, limits);
+    }
+
+    /// Pauses the kind `b` or resumes it. None of its tasks can be placed meanwhile, so `assign` finds none.
+    fn pause(&mut self, is_paused: bool) {
+        let operation = if is_paused { PauseOperation::PauseKind } else { PauseOperation::ResumeKind };
+        assert_eq!(self.world.client(Operation::Pause(operation("b".into()))), Answer::Ok);
+    }
+
+    /// Grants one of the tasks that the master could place.
+    fn assign(&mut self) {
+        let ready: Vec<TaskId> = ready(&self.world).into_iter().collect();
+        let Some(task) = self.chance.pick(&ready) else { return };
+        let number = self.world.view(task).attempts + 1;
+        let fence = self.world.assign(task, number);
+        self.running.insert(task, fence);
+        for (name, most) in AT_ONCE {
+            let count = self.running.keys().filter(|task| self.tasks[*task].names.contains(name)).count();
+            assert!(count <= most, "{count} tasks run under `{name}`");
+        }
+        let keys: Vec<&String> = self.running.keys().filter_map(|task| self.tasks[task].one_per.as_ref()).collect();
+        assert_eq!(keys.iter().collect::<BTreeSet<_>>().len(), keys.len(), "two tasks run for one key: {keys:?}");
+        if self.tasks[&task].names.contains("rate") {
+            if self.world.now >= self.window.0 {
+                self.window = (self.world.now + 10 * SECOND, 0);
+            }
+            self.window.1 += 1;
+            assert!(self.window.1 <= 4, "too many starts in ten seconds");
+        }
+    }
+
+    fn end(&mut self, task: TaskId, fence: Fence, outcome: Outcome) {
+        assert_eq!(self.world.finish(task, fence, outcome), Answer::Ok);
+        self.running.remove(&task);
+    }
+
+    /// Lets all tasks end, one after the other.
+    fn finish_all(&mut self) {
+        self.pause(false);
+        for _ in 0..20 * self.tasks.len() {
+            if let Some((&task, &fence)) = self.running.first_key_value() {
+                self.end(task, fence, done("out"));
+            } else if ready(&self.world).is_empty() {
+                pass(&mut self.world, 2 * SECOND);
+            } else {
+                self.assign();
+            }
+        }
+        let left: Vec<TaskId> =
+            self.tasks.keys().copied().filter(|task| !self.world.view(*task).state.is_final()).collect();
+        assert!(left.is_empty(), "these tasks were forgotten: {left:?}");
+    }
+}
