@@ -49,5 +49,8 @@ pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
 pub use worker::{Done, Executor, WorkerLease};
 
+/// A future that is compiled in this crate. Each crate that awaits an `async fn` compiles all that it starts, too.
+pub type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 #[cfg(test)]
 mod tests;

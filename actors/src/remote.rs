@@ -19,7 +19,7 @@ use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
 use crate::outbound::{Outbound, Routes};
 use crate::supervisor::{Stopping, Supervisor};
-use crate::{clock, inbound, join_names};
+use crate::{Boxed, clock, inbound, join_names};
 
 /// Settings of an outside client.
 #[derive(Clone, Debug)]
@@ -48,10 +48,12 @@ impl Remote {
     /// # Errors
     ///
     /// [`StartError`], and nothing is left running.
-    pub async fn connect(settings: RemoteSettings) -> Result<Self, StartError> {
-        settings.profile.validate().map_err(StartError::Profile)?;
-        let (actor_thread, parts) = ActorThread::start(async || begin(settings).await, end).await?;
-        Ok(Self { parts, actor_thread })
+    pub fn connect(settings: RemoteSettings) -> Boxed<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            settings.profile.validate().map_err(StartError::Profile)?;
+            let (actor_thread, parts) = ActorThread::start(async || begin(settings).await, end).await?;
+            Ok(Self { parts, actor_thread })
+        })
     }
 
     /// Returns a handle for calls to the cluster.

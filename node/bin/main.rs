@@ -12,17 +12,15 @@ use std::process::ExitCode;
 
 use api::diagnostic::{Code, Diagnostic};
 use clap::{CommandFactory, FromArgMatches as _};
-use cli::access::{context_verb, join_token, secret, token};
-use cli::actors::actor_verb;
-use cli::cluster::{events, members, quota, roster, status, top};
-use cli::coordination::{fence, guardian, rights, sentinel, session, shards};
-use cli::keys::{kv, zookeeper};
+use cli::Start as _;
+use cli::access::{context_verb, secret};
+use cli::cluster::roster;
+use cli::coordination::{fence, guardian, sentinel};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
 use cli::shell::output::Output;
 use cli::shell::words;
-use cli::tasks::{explain, kind, limit, map, schedule, steps, submit, task_verb, worker};
-use lab::{bench, demo, dev};
+use cli::tasks::{steps, task_verb};
 use nix::sys::signal::SigSet;
 use sdk::os::{child_signal, open_files};
 use sources::Sources;
@@ -139,7 +137,7 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &Frame) -> ExitCode {
 
 /// Runs `tenure step`. Its error is one line, because the last line on stderr becomes the error of the task.
 async fn step(args: steps::script::Args, frame: &Frame) -> Exit {
-    steps::script::run(args, frame).await.unwrap_or_else(|diagnostic| {
+    args.start(frame).await.unwrap_or_else(|diagnostic| {
         let diagnostic = usage::with_upgrade_hint(diagnostic);
         frame.output.error_in_one_line(&diagnostic);
         Exit::from(diagnostic.code)
@@ -148,51 +146,51 @@ async fn step(args: steps::script::Args, frame: &Frame) -> Exit {
 
 async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Bench(args) => bench::run(args, frame).await,
-        Verb::Demo(args) => demo::run(args, frame).await,
-        Verb::Dev(args) => dev::run(args, frame).await,
-        Verb::Run(args) => cli::tasks::run::run(*args, frame).await,
-        Verb::Ps(args) => task_verb::run(task_verb::Verb::Ls(args.into()), frame).await,
-        Verb::Logs(args) => task_verb::run(task_verb::Verb::Logs(args), frame).await,
-        Verb::Cancel(args) => task_verb::run(task_verb::Verb::Cancel(args), frame).await,
-        Verb::Map(args) => map::run(*args, frame).await,
-        Verb::Job(verb) => map::job::run(verb, frame).await,
+        Verb::Bench(args) => args.start(frame).await,
+        Verb::Demo(args) => args.start(frame).await,
+        Verb::Dev(args) => args.start(frame).await,
+        Verb::Run(args) => args.start(frame).await,
+        Verb::Ps(args) => task_verb::Verb::Ls(args.into()).start(frame).await,
+        Verb::Logs(args) => task_verb::Verb::Logs(args).start(frame).await,
+        Verb::Cancel(args) => task_verb::Verb::Cancel(args).start(frame).await,
+        Verb::Map(args) => args.start(frame).await,
+        Verb::Job(verb) => verb.start(frame).await,
         Verb::Node(NodeVerb::Node(args)) => node::run(*args, sources, frame).await,
-        Verb::Master { verb } => roster::master(verb.unwrap_or(roster::MasterVerb::Show), frame).await,
-        Verb::Status(args) => status::run(args, frame).await,
-        Verb::Top => top::run(frame).await,
+        Verb::Master { verb } => verb.unwrap_or(roster::MasterVerb::Show).start(frame).await,
+        Verb::Status(args) => args.start(frame).await,
+        Verb::Top => cli::top(frame).await,
         Verb::Doctor(args) => doctor::run(*args, sources, frame).await,
-        Verb::Events(args) => events::run(args, frame).await,
-        Verb::Members(args) => members::run(args, frame).await,
-        Verb::Submit(args) => submit::run(*args, frame).await,
-        Verb::Task(verb) => task_verb::run(verb, frame).await,
+        Verb::Events(args) => args.start(frame).await,
+        Verb::Members(args) => args.start(frame).await,
+        Verb::Submit(args) => args.start(frame).await,
+        Verb::Task(verb) => verb.start(frame).await,
         Verb::Step(args) => Ok(step(args, frame).await),
-        Verb::Explain { task } => explain::run(task, frame).await,
-        Verb::Kind(verb) => kind::run(verb, frame).await,
-        Verb::Schedule(verb) => schedule::run(verb, frame).await,
-        Verb::Limit(verb) => limit::run(verb, frame).await,
-        Verb::Worker(verb) => worker::run(verb, frame).await,
-        Verb::Actor(verb) => actor_verb::run(verb, frame).await,
+        Verb::Explain { task } => cli::explain(task, frame).await,
+        Verb::Kind(verb) => verb.start(frame).await,
+        Verb::Schedule(verb) => verb.start(frame).await,
+        Verb::Limit(verb) => verb.start(frame).await,
+        Verb::Worker(verb) => verb.start(frame).await,
+        Verb::Actor(verb) => verb.start(frame).await,
         Verb::Secret(verb) => secret::run(verb, frame),
-        Verb::JoinToken(verb) => join_token::run(verb, frame).await,
-        Verb::Quota(args) => quota::run(args, frame).await,
+        Verb::JoinToken(verb) => verb.start(frame).await,
+        Verb::Quota(args) => args.start(frame).await,
         Verb::Backup(verb) => backup::run(verb, frame).await,
-        Verb::Import(verb) => zookeeper::import(verb, frame).await,
-        Verb::Export(verb) => zookeeper::export(verb, frame).await,
-        Verb::Kv(verb) => kv::run(verb, frame).await,
+        Verb::Import(verb) => verb.start(frame).await,
+        Verb::Export(verb) => verb.start(frame).await,
+        Verb::Kv(verb) => verb.start(frame).await,
         Verb::Fence(verb) => fence::run(verb, frame),
-        Verb::Session(verb) => session::run(verb, frame).await,
-        Verb::Lock(args) => rights::lock::run(args, frame).await,
-        Verb::Elect(args) => rights::elect::run(args, frame).await,
-        Verb::Sem(args) => rights::sem::run(args, frame).await,
-        Verb::Shards(args) => shards::run(args, frame).await,
-        Verb::Once(args) => rights::once::run(args, frame).await,
-        Verb::Barrier(args) => rights::barrier::run(args, frame).await,
-        Verb::Group(verb) => rights::group::run(verb, frame).await,
-        Verb::Queue(verb) => rights::queue::run(verb, frame).await,
-        Verb::Right(verb) => rights::right::run(verb, frame).await,
-        Verb::Counter(verb) => rights::counter::run(verb, frame).await,
-        Verb::Token(verb) => token::run(verb, frame).await,
+        Verb::Session(verb) => verb.start(frame).await,
+        Verb::Lock(args) => args.start(frame).await,
+        Verb::Elect(args) => args.start(frame).await,
+        Verb::Sem(args) => args.start(frame).await,
+        Verb::Shards(args) => args.start(frame).await,
+        Verb::Once(args) => args.start(frame).await,
+        Verb::Barrier(args) => args.start(frame).await,
+        Verb::Group(verb) => verb.start(frame).await,
+        Verb::Queue(verb) => verb.start(frame).await,
+        Verb::Right(verb) => verb.start(frame).await,
+        Verb::Counter(verb) => verb.start(frame).await,
+        Verb::Token(verb) => verb.start(frame).await,
         Verb::Context(verb) => context_verb::run(verb, frame),
         Verb::Completions { shell } => {
             let mut script = Vec::new();
@@ -211,7 +209,7 @@ async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagn
         }
         Verb::Help(args) => help::run(&args, Cli::command(), &frame.output),
         Verb::Config(_) | Verb::Guardian(_) | Verb::Sentinel => unreachable!("`main` has done it"),
-        Verb::Hold(args) => bench::primitives::hold(args, &frame.output).await,
+        Verb::Hold(args) => args.start(frame).await,
     }
 }
 

@@ -19,6 +19,7 @@ pub(crate) use self::assembly::client_config;
 use self::assembly::{Parts, begin, end};
 pub use self::handles::{MembershipFeed, Probe, Traces, WorkerFeed};
 pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
+use crate::Boxed;
 use crate::actor_thread::{ActorThread, Frozen};
 use crate::client::ClientHandle;
 use crate::connector::MemberUpdate;
@@ -41,10 +42,12 @@ impl NodeRuntime {
     /// # Errors
     ///
     /// [`StartError`], and nothing is left running.
-    pub async fn start(settings: Settings, executor: Arc<dyn Executor>) -> Result<Self, StartError> {
-        settings.profile.validate().map_err(StartError::Profile)?;
-        let (actor_thread, parts) = ActorThread::start(async || begin(settings, executor).await, end).await?;
-        Ok(Self { parts, actor_thread })
+    pub fn start(settings: Settings, executor: Arc<dyn Executor>) -> Boxed<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            settings.profile.validate().map_err(StartError::Profile)?;
+            let (actor_thread, parts) = ActorThread::start(async || begin(settings, executor).await, end).await?;
+            Ok(Self { parts, actor_thread })
+        })
     }
 
     /// Returns the id of this node.

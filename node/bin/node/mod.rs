@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
+use cli::Start as _;
 use cli::cluster::roster::{NodeVerb, Whom};
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
@@ -264,9 +265,9 @@ impl StartArgs {
 
 pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     match args.verb {
-        Some(Verb::Roster(verb)) => cli::cluster::roster::node(verb, frame).await,
-        Some(Verb::Drain(whom)) => worker::run(worker::Verb::Drain(whom), frame).await,
-        Some(Verb::Undrain(whom)) => worker::run(worker::Verb::Undrain(whom), frame).await,
+        Some(Verb::Roster(verb)) => verb.start(frame).await,
+        Some(Verb::Drain(whom)) => worker::Verb::Drain(whom).start(frame).await,
+        Some(Verb::Undrain(whom)) => worker::Verb::Undrain(whom).start(frame).await,
         Some(Verb::Recover(args)) => crate::data::recover::run(args, frame),
         None => start(args.start, sources, frame).await,
     }

@@ -1,7 +1,8 @@
 //! The commands of the binary `tenure` that talk to a running cluster.
 //!
 //! Each command is a module with `Args` and `async fn run(args, &Frame) -> Result<Exit, Diagnostic>`. The
-//! [`Frame`](shell::frame::Frame) gives the command the cluster and the output.
+//! [`Frame`](shell::frame::Frame) gives the command the cluster and the output. The binary calls it
+//! through [`Start`].
 
 #![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
 #![allow(rustdoc::private_intra_doc_links, reason = "the comments are read together with the private items")]
@@ -13,4 +14,7 @@ mod compat;
 pub mod coordination;
 pub mod keys;
 pub mod shell;
+mod start;
 pub mod tasks;
+
+pub use start::{Running, Start, explain, top};

@@ -65,7 +65,7 @@ pub struct Args {
 /// # Errors
 ///
 /// If the cluster does not start.
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut settings = Settings::new(&args.cluster, args.n.into())?;
     settings.slots = args.slots;

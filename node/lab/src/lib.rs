@@ -8,3 +8,10 @@ pub mod demo;
 pub mod dev;
 pub mod process_table;
 pub mod processes;
+
+cli::commands! {
+    bench::Args => bench::run,
+    bench::primitives::Holder => bench::primitives::hold,
+    demo::Args => demo::run,
+    dev::Args => dev::run,
+}

@@ -36,7 +36,7 @@ pub enum Role {
     Worker,
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (Verb::New { role, ttl }, output) = (verb, &frame.output);
     protect_stdout()?;
     let role = match role {

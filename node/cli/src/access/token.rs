@@ -55,7 +55,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::New { name, role, prefix, ttl, secret } => {
             let ttl_ms = ttl.map(millis);

@@ -31,7 +31,7 @@ pub enum Verb {
     Dead(dead_letters::Verb),
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Call(args) => messages::call(&args, frame).await?,
         Verb::Send(args) => messages::send(&args, frame).await?,

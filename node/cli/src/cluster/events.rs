@@ -31,7 +31,7 @@ pub struct Args {
     after: String,
 }
 
-pub async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut reader = Reader { cluster, output, timeout: frame.timeout, after, gap: None };
     if !follow {

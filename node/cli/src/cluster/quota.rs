@@ -25,7 +25,7 @@ pub struct Args {
     clear: bool,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let quota = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
         (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,

@@ -68,7 +68,7 @@ pub struct Whom {
     pub(crate) node: String,
 }
 
-pub async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         MasterVerb::Show => {
             let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
@@ -97,7 +97,7 @@ fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, f
     }
 }
 
-pub async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         NodeVerb::Ls(args) => members::run(args, frame).await,
         NodeVerb::Promote(Whom { node }) => change(Change::Promote, &node, frame).await,

@@ -34,7 +34,7 @@ pub struct Args {
     check: bool,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(frame).await;
     }

@@ -45,7 +45,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { after, limit } => list(after, limit, frame).await,
         Verb::Open { label, under } => open(&label, &under, frame).await,

@@ -11,7 +11,7 @@ use crate::tasks::states;
 use crate::tasks::task::budget_in_words;
 use crate::tasks::task_name::TaskName;
 
-pub async fn run(task: TaskName, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(task: TaskName, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let task = task.id(&cluster).await?;
     let explained = cluster.fetch(task::EXPLAIN.document().at(&task)).await?;

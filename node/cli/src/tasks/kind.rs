@@ -32,7 +32,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let (change, kind) = match verb {
         Verb::Ls => return list(&cluster, frame).await,

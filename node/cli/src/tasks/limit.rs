@@ -47,7 +47,7 @@ pub struct Set {
     per_hour: Option<u32>,
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Set(set) => {

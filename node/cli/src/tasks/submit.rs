@@ -144,7 +144,7 @@ fn json_array<'a>(words: impl Iterator<Item = &'a OsString>) -> String {
     format!("[{}]", Vec::from_iter(words.map(element)).join(", "))
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let may_be_program = frame.is_last_literal && args.kind != exec::KIND;
     submit(args, frame).await.map_err(|error| match (error.code, error.hint.clone()) {
         (Code::UnknownKind, Some(hint)) if may_be_program => error.hint(format!(

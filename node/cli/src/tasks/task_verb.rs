@@ -92,7 +92,7 @@ pub enum Verb {
     Held(held_tasks::Verb),
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { task } => get(&task, frame).await?,
         Verb::Ls(args) => task_list::list(Selection::All, args, frame).await?,

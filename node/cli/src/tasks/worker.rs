@@ -60,7 +60,7 @@ pub struct ListArgs {
     filter: Filter,
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls(args) => list(&args, frame).await,
         Verb::Exec(args) => exec::run(args, frame).await,

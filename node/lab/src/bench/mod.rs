@@ -115,7 +115,7 @@ pub enum Name {
 /// # Errors
 ///
 /// If the cluster does not start or is not reached. A missed target is no error, but makes the exit code 1.
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.netns {
         return on_networks(args, frame).await;
     }

@@ -89,7 +89,7 @@ struct Verdict {
 /// # Errors
 ///
 /// If the cluster does not start, or breaks so that the job cannot go on.
-pub async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     // A signal drops the work that is in progress, and the processes with it.
     let mut interrupts = Interrupts::listen();
     let mut expiry = std::pin::pin!(expiry(frame.timeout));

@@ -32,7 +32,7 @@ impl Args {
     }
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(&args, frame).await;
     }

@@ -44,7 +44,7 @@ enum News {
     Explained(Vec<String>),
 }
 
-pub async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
     let answers = Answers::read(&cluster).await?;
     match output.format() {

@@ -22,7 +22,7 @@ pub struct Args {
     parties: u32,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };

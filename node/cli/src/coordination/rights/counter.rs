@@ -50,7 +50,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let request = match verb {
         Verb::Add { name, by, once } => {
             let addition = Addition { by, once };

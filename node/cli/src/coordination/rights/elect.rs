@@ -23,7 +23,7 @@ pub struct Args {
     under: Under,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let claim = NewClaim { value: args.value.unwrap_or_else(myself), ..NewClaim::default() };
     run_under(frame, RightId::new(RightKind::Election, args.name), claim, FOREVER, args.under, &Ending::Release).await
 }

@@ -33,7 +33,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Join { name, value, under } => {
             let claim = NewClaim { value, ..NewClaim::default() };

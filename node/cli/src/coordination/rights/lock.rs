@@ -29,7 +29,7 @@ pub struct Args {
     under: Under,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let wait = args.wait.unwrap_or_default();
     let claim = NewClaim { shared: args.shared, value: myself(), ..NewClaim::default() };
     let result =

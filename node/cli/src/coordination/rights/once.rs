@@ -20,7 +20,7 @@ pub struct Args {
     under: Under,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // The library records the same outcome for work that returns nothing.
     let done = Ending::Settle("null");
     let claim = NewClaim { value: myself(), ..NewClaim::default() };

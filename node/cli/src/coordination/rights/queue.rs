@@ -57,7 +57,7 @@ pub enum Verb {
     Ls,
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Push { name, value, file, priority } => {
             let item =

@@ -36,7 +36,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { kind, after, limit } => list(frame, kind, after, limit).await,
         Verb::Show { kind, name } => {

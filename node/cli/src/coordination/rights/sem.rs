@@ -25,7 +25,7 @@ pub struct Args {
     under: Under,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (count, limit) = (Some(args.count), Some(args.limit));
     let claim = NewClaim { count, limit, value: myself(), ..NewClaim::default() };
     run_under(frame, RightId::new(RightKind::Semaphore, args.name), claim, FOREVER, args.under, &Ending::Release).await

@@ -41,7 +41,7 @@ pub struct Args {
     under: Under,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let Some(name) = &args.name else { return view::list(frame).await };
     match args.count {
         Some(count) => {

@@ -86,7 +86,7 @@ pub enum Verb {
     },
 }
 
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { key } => get(&key, frame).await,
         Verb::Put { key, value, file, if_version, if_absent, session, ttl, seq } => {

@@ -83,7 +83,7 @@ struct Copied {
     ephemerals_left_out: u64,
 }
 
-pub async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
     let Import::Zookeeper { place, data, dry_run } = verb;
     let cluster = if dry_run { None } else { Some(frame.cluster()?) };
     let kinds = kinds::read(&data)?;
@@ -95,7 +95,7 @@ pub async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-pub async fn export(verb: Export, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn export(verb: Export, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (Export::Zookeeper(place), cluster) = (verb, frame.cluster()?);
     export::run(&cluster, &place.key, &mut place.connect().await?).await?.show("exported", frame);
     Ok(Exit::OK)

@@ -155,7 +155,7 @@ finished line, including lines that come after an unfinished line.";
 /// # Errors
 ///
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let is_dry_run = args.input.dry_run;
     let task = args.options.task()?;
     let hook = args.hook.task_for(&task, &args.input.command_options)?;

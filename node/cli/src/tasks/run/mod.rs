@@ -76,7 +76,7 @@ impl Args {
 }
 
 /// Runs a command, and returns its exit code.
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // `--timeout` limits the whole run, and no single request.
     let mut expiry = pin!(expired(frame.timeout));
     let frame = &Frame { timeout: None, ..frame.clone() };

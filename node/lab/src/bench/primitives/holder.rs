@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::exit::Exit;
+use cli::shell::frame::Frame;
 use cli::shell::output::{Output, ms};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -46,7 +47,7 @@ pub const VERB: &str = "hold";
 /// # Errors
 ///
 /// If the session or the lock is refused.
-pub async fn hold(args: Holder, output: &Output) -> Result<Exit, Diagnostic> {
+pub(crate) async fn hold(args: Holder, Frame { output, .. }: &Frame) -> Result<Exit, Diagnostic> {
     let Holder { cluster, links: nodes, insecure, .. } = args;
     let settings = ClientSettings { cluster, nodes, profile: Profile::LAN, insecure };
     let client = rig::open(settings).await?;

@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::output::Output;
-pub use holder::{Holder, VERB, hold};
+pub(crate) use holder::hold;
+pub use holder::{Holder, VERB};
 use sdk::client::Client;
 use sdk::error::Error;
 use sdk::keys::kv::{Watch, WatchEvent, put, rev_of};

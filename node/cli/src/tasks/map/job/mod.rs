@@ -145,7 +145,7 @@ pub struct Attach {
 /// # Errors
 ///
 /// If the cluster cannot be reached, has no such job, or refuses the change.
-pub async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls => view::list(frame).await?,
         Verb::Get { name } => view::get(&name, frame).await?,

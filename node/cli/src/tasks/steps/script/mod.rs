@@ -62,7 +62,7 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
-pub async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // Not left to the parser of arguments, whose last line names no cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let (scope, output) = (Scope::read(|name| std::env::var(name).ok())?, &frame.output);

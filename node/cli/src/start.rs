@@ -1,0 +1,81 @@
+//! The entry points of the commands.
+//!
+//! An `async fn` is compiled in the crate that awaits it. These functions box the futures, so the commands are compiled
+//! here, for size and beside the library, and not in the binary's crate, which is built last.
+
+use api::diagnostic::Diagnostic;
+use futures_util::future::LocalBoxFuture;
+
+use crate::shell::exit::Exit;
+use crate::shell::frame::Frame;
+use crate::tasks::task_name::TaskName;
+use crate::{access, actors, cluster, coordination, keys, tasks};
+
+/// A command that runs until it has its exit code.
+pub type Running<'a> = LocalBoxFuture<'a, Result<Exit, Diagnostic>>;
+
+/// The arguments of a command.
+pub trait Start {
+    /// Returns the work of the command.
+    fn start(self, frame: &Frame) -> Running<'_>;
+}
+
+/// Implements [`Start`] for the arguments of commands, with the functions that run them.
+#[macro_export]
+macro_rules! commands {
+    ($($arguments:ty => $run:path,)*) => {$(
+        impl $crate::Start for $arguments {
+            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::Running<'_> {
+                Box::pin($run(self, frame))
+            }
+        }
+    )*};
+}
+
+commands! {
+    access::join_token::Verb => access::join_token::run,
+    access::token::Verb => access::token::run,
+    actors::actor_verb::Verb => actors::actor_verb::run,
+    cluster::events::Args => cluster::events::run,
+    cluster::members::Args => cluster::members::run,
+    cluster::quota::Args => cluster::quota::run,
+    cluster::roster::MasterVerb => cluster::roster::master,
+    cluster::roster::NodeVerb => cluster::roster::node,
+    cluster::status::Args => cluster::status::run,
+    coordination::rights::barrier::Args => coordination::rights::barrier::run,
+    coordination::rights::counter::Verb => coordination::rights::counter::run,
+    coordination::rights::elect::Args => coordination::rights::elect::run,
+    coordination::rights::group::Verb => coordination::rights::group::run,
+    coordination::rights::lock::Args => coordination::rights::lock::run,
+    coordination::rights::once::Args => coordination::rights::once::run,
+    coordination::rights::queue::Verb => coordination::rights::queue::run,
+    coordination::rights::right::Verb => coordination::rights::right::run,
+    coordination::rights::sem::Args => coordination::rights::sem::run,
+    coordination::session::Verb => coordination::session::run,
+    coordination::shards::Args => coordination::shards::run,
+    keys::kv::Verb => keys::kv::run,
+    keys::zookeeper::Import => keys::zookeeper::import,
+    keys::zookeeper::Export => keys::zookeeper::export,
+    tasks::kind::Verb => tasks::kind::run,
+    tasks::limit::Verb => tasks::limit::run,
+    tasks::map::job::Verb => tasks::map::job::run,
+    tasks::map::Args => tasks::map::run,
+    tasks::run::Args => tasks::run::run,
+    tasks::schedule::Verb => tasks::schedule::run,
+    tasks::steps::script::Args => tasks::steps::script::run,
+    tasks::submit::Args => tasks::submit::run,
+    tasks::task_verb::Verb => tasks::task_verb::run,
+    tasks::worker::Verb => tasks::worker::run,
+}
+
+/// Starts `tenure top`, which has no arguments.
+#[must_use]
+pub fn top(frame: &Frame) -> Running<'_> {
+    Box::pin(cluster::top::run(frame))
+}
+
+/// Starts `tenure explain`.
+#[must_use]
+pub fn explain(task: TaskName, frame: &Frame) -> Running<'_> {
+    Box::pin(tasks::explain::run(task, frame))
+}
