@@ -224,7 +224,7 @@ fn bytes_arrive_as_they_were_given() {
     let (first, same, other) = (submit("1"), submit("1"), submit("2"));
     expect(&first, 0);
     assert_eq!((&same.stdout, err(&same)), (&first.stdout, String::new()));
-    assert!(other.stdout == first.stdout && err(&other).contains("first input counts"), "{}", err(&other));
+    assert!(other.stdout == first.stdout && err(&other).contains("keeps its original input"), "{}", err(&other));
     let foreign = ask(&cluster, &["submit", "--key", "Zürich 7", "--queue", "--wait", "ship"]);
     assert!(!foreign.status.success() && foreign.stdout.is_empty());
     assert!(err(&foreign).contains("of the kind `tenure.echo`, so `ship` does not run"), "{}", err(&foreign));

@@ -112,7 +112,7 @@ fn a_node_whose_data_folder_is_removed_stops_and_says_what_to_do() {
     }
     let (status, lines) = ended.expect("waited for it");
     assert_eq!(status, "exit status: 1", "{lines:#?}");
-    let words = format!("the data folder {} was removed, moved or replaced while this node ran", folder.display());
+    let words = format!("the data directory {} was removed, moved or replaced while this node ran", folder.display());
     assert!(lines.join("\n").contains(&words), "{lines:#?}");
     cluster.master_after(epoch);
     for key in &acknowledged {

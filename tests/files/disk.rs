@@ -27,7 +27,7 @@ fn a_leaving_worker_with_a_token_gets_only_the_room_of_copies() {
     worker.signal(Signal::SIGTERM);
     assert_eq!(worker.code(), Some(0));
     let log = fs::read_to_string(machine.log()).unwrap();
-    assert!(log.contains("no room for copies"), "{log}");
+    assert!(log.contains("no space for copies"), "{log}");
 }
 
 #[test]

@@ -21,7 +21,7 @@ fn a_task_that_failed_is_explained_and_succeeds_when_it_is_replayed() {
     cluster.processes.kill(worker);
     assert_eq!(cluster.ended(&dead).state, TaskState::Failed);
     let why = out(&ask(&cluster, &["explain", &dead]));
-    for part in ["it failed for good", "attempt 1", "; attempt 2 went to", "dead workers: "] {
+    for part in ["it failed permanently", "attempt 1", "; attempt 2 went to", "dead workers: "] {
         assert!(why.contains(part), "`{part}` is not in {why}");
     }
 

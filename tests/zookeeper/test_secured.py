@@ -162,7 +162,7 @@ class Secured(unittest.TestCase):
         once = {"connection_retry": {"max_tries": 0}}
         for name, settings, why in [
             ("forged", {}, "its certificate cannot be used"),
-            ("ca", {}, "use one that an authority has issued"),
+            ("ca", {}, "use a certificate that a CA has issued"),
             (None, {}, "sent no certificates"),
             (None, {"use_ssl": False}, "does not speak TLS"),
         ]:

@@ -243,7 +243,7 @@ async fn a_node_alone_is_a_cluster_that_runs_tasks() {
     assert_eq!((again.id(), again.is_fresh(), again.result().await), (sum.id(), false, Ok(42)));
     let other = client.submit::<Third>(()).key("sum").await.unwrap();
     assert_eq!((other.id(), other.is_fresh()), (sum.id(), false));
-    assert!(matches!(other.result().await, Err(Error::Invalid(why)) if why.contains("once key `sum`")));
+    assert!(matches!(other.result().await, Err(Error::Invalid(why)) if why.contains("key `sum`")));
 
     assert_eq!(client.task_of::<Add>(sum.id()).result().await, Ok(42));
     let mistaken = client.task_of::<Countdown>(sum.id()).result().await;

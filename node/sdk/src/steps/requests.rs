@@ -10,6 +10,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::step_refusal::StepRefusal;
 
+/// # Workflow steps and signals
 impl Client {
     /// Returns the steps of a task with their values, in the order in which the cluster recorded them.
     ///

@@ -7,6 +7,7 @@ use protocol::state::bounds::MAX_FORGOTTEN;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
+/// # Acknowledging results
 impl Client {
     /// Acknowledges finished tasks, which allows the cluster to evict their records when it runs short of space. This
     /// lets a job produce results whose total size exceeds the quota. Returns the number of newly acknowledged tasks.

@@ -45,6 +45,7 @@ pub struct DeadTasks {
     pub lost: bool,
 }
 
+/// # Dead tasks
 impl Client {
     /// Lists up to `limit` dead tasks, oldest first. Dead tasks are Tenure's dead-letter queue: they have failed
     /// permanently and have not been replayed. Child tasks that were submitted by steps are not listed.

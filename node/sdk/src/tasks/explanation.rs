@@ -25,6 +25,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::{details, held_tasks, outside};
 
+/// # Explaining the state of a task
 impl Client {
     /// Explains in plain language why a task is in its current state and, if it has had several attempts, why. If the
     /// cluster has no master, the explanation says so and is based on the data of a single node.

@@ -13,6 +13,7 @@ use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 use crate::tasks::search::{Found, collect_pages};
 
+/// # Held tasks
 impl Client {
     /// Lists up to `limit` held tasks, oldest first, starting after the task `after`. The list is shorter than `limit`
     /// only if there are no more held tasks.

@@ -12,6 +12,7 @@ use super::search::PAGE;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
+/// # Task history
 impl Client {
     /// Searches the history of finished tasks, and returns the most recently finished tasks first. The result also
     /// lists the gaps in the history: the periods for which the cluster is missing some tasks.

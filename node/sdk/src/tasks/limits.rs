@@ -5,6 +5,7 @@ use protocol::state::{Limit, LimitOperation, LimitView, Operation, Query};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
+/// # Concurrency and rate limits
 impl Client {
     /// Sets a concurrency limit, a rate limit or both. The limit applies to the tasks that name it with
     /// [`Submit::limit`](crate::tasks::submit::Submit::limit). Running tasks continue, even if they exceed the new

@@ -45,6 +45,7 @@ enum Source {
     File(OutputFile),
 }
 
+/// # Output of commands
 impl Client {
     /// Opens the complete stdout of a finished command, however large it is. If the task is not a command, the reader
     /// returns the task's result.

@@ -10,6 +10,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::outside;
 
+/// # Pausing and draining
 impl Client {
     /// Lists up to `limit` task types that have unfinished tasks or are paused, sorted by name. If `after` is given,
     /// the list begins after that name.

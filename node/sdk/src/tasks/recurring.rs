@@ -31,6 +31,7 @@ pub struct Recurring {
     schedule: Result<ScheduleDefinition, Error>,
 }
 
+/// # Recurring tasks
 impl Client {
     /// Like [`set_schedule`](Self::set_schedule), but takes the task as a [`Submit`] builder. The task can have any
     /// option except an idempotency key, an absolute start time or deadline, and `after`. [`Submit::start_in`] and

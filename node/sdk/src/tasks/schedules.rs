@@ -15,6 +15,7 @@ use crate::compat;
 use crate::error::Error;
 use crate::tasks::hooks::Hook;
 
+/// # Schedules
 impl Client {
     /// Creates a schedule, or replaces the schedule with this name. The cluster submits the task once for each
     /// scheduled time, even if the master changes. When you replace a schedule, it stays paused if it was paused, and

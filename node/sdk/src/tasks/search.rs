@@ -56,6 +56,7 @@ pub struct Purged {
     pub next: Option<TaskId>,
 }
 
+/// # Finding and purging tasks
 impl Client {
     /// Searches all stored tasks, and returns the newest tasks for which the predicate returns true, up to `limit`.
     ///

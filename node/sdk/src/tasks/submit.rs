@@ -81,6 +81,7 @@ enum Expected {
 
 pub(crate) type Decode<T> = fn(Bytes) -> Result<T, Error>;
 
+/// # Submitting tasks
 impl Client {
     /// Prepares a task for the handler `H`. Await the returned builder to submit the task.
     ///

@@ -23,6 +23,7 @@ pub struct Newest {
     pub next: Option<u64>,
 }
 
+/// # Finding a task by its idempotency key
 impl Client {
     /// Returns the newest task that was submitted with this idempotency key or, if that task was replayed, its latest
     /// replay. The search includes the [history](Self::task_history), so the returned task may no longer have a record.

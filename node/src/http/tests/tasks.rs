@@ -214,7 +214,7 @@ async fn a_once_key_of_another_kind_gets_a_note() {
     let task = |kind: &str| json!({ "kind": kind, "once_key": "k", "queue": true });
     let tasks = ["charge", "charge", "ship"].map(task);
     let batch = fixture.post("/v1/tasks:batch", json!({ "tasks": tasks })).await.unwrap();
-    let note = "the once key `k` belongs to t1 of the kind `charge`, so `ship` does not run";
+    let note = "the idempotency key `k` belongs to t1 of the kind `charge`, so `ship` does not run";
     assert_eq!(batch["tasks"][0], json!({ "id": "t1", "fresh": true }));
     assert_eq!(batch["tasks"][1], json!({ "id": "t1", "fresh": false, "kind": "charge", "state": "pending" }));
     assert_eq!((&batch["tasks"][2]["kind"], &batch["tasks"][2]["note"]), (&json!("charge"), &json!(note)));

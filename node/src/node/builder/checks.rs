@@ -56,7 +56,8 @@ impl Builder {
             let data = self.folder().map(Path::to_owned);
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
-            self.handlers.register_raw(exec::KIND.to_owned(), handler.storing_in(outputs.clone()));
+            let handler = handler.on_node(&offer.label).storing_in(outputs.clone());
+            self.handlers.register_raw(exec::KIND.to_owned(), handler);
         }
         Ok(Plan {
             cluster: self.cluster,

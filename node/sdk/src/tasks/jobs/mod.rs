@@ -43,6 +43,7 @@ pub struct Job {
     added: Option<u64>,
 }
 
+/// # Jobs
 impl Client {
     /// Returns a handle to the job with this name, without contacting the cluster. [`Job::add`] creates the job.
     #[must_use]
