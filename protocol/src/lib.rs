@@ -24,6 +24,7 @@ pub mod mutants;
 pub mod permission;
 pub mod replica;
 pub mod route;
+pub mod sharding;
 pub mod worker;
 
 pub use effects::{Effects, Event, Local, Outgoing};

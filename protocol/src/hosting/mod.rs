@@ -7,8 +7,10 @@ mod grants;
 mod host;
 mod message;
 mod run;
+mod spread;
 
 pub use grants::{GrantEvent, Grants};
 pub use host::ActorHost;
 pub use message::{HostInput, HostOrder};
 pub use run::{Handled, Run, check_readable};
+pub use spread::singleton_to_yield;

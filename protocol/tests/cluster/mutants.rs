@@ -52,7 +52,15 @@ fn every_deliberate_bug_is_found() {
     // Other tests find these bugs. `StaysOutbid` needs a founder that is outbid by a node that no longer exists. Random
     // runs rarely have this case, but the search in `founding` finds it. The two bugs of task placement break no
     // invariant here, because tasks and nodes fail at random anyway. `protocol/tests/machines` has worlds for them.
-    let elsewhere = [Machine(StaysOutbid), Machine(RetriesWhereItFailed), Machine(SuspectsRunTogether)];
+    // Sharded actors have a simulator of their own.
+    let elsewhere = [
+        Machine(ReleasesRunningActors),
+        Machine(AcceptsLateBatches),
+        Machine(RepeatsLostBatches),
+        Machine(StaysOutbid),
+        Machine(RetriesWhereItFailed),
+        Machine(SuspectsRunTogether),
+    ];
     let scripted: Vec<Bug> = SCRIPTED.iter().chain(STARVING).chain(OF_STEPS).map(|it| it.0).collect();
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && !scripted.contains(bug);
     let bugs = asked().map_or_else(|| Bug::all().filter(is_for_chance).collect(), |bug| vec![bug]);

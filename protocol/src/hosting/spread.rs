@@ -1,0 +1,81 @@
+//! The spreading of singletons over the nodes that offer them.
+//!
+//! The state gives a singleton to the member that has waited longest, so the first node of a cluster gets them all. A
+//! node that runs too many gives one up, and joins its queue again at the end. This is only a preference: the state
+//! still ensures that a singleton has one holder.
+
+use crate::state::{ShardMember, ShardSet};
+
+/// Returns the index of the singleton that the node with this name should give up, if it should.
+///
+/// It should if another candidate for that singleton runs at least two fewer. Of such singletons, it chooses the one
+/// whose next candidate runs the fewest. Nothing is given up while a singleton is moving.
+#[must_use]
+pub fn singleton_to_yield(node: &str, singletons: &[ShardSet]) -> Option<usize> {
+    let holders: Vec<&ShardMember> = singletons
+        .iter()
+        .map(|set| set.holder(0).filter(|(_, grant)| !grant.is_revoked).map(|(holder, _)| holder))
+        .collect::<Option<_>>()?;
+    let load = |node: &str| holders.iter().filter(|holder| *holder.value == *node).count();
+    let choices = singletons.iter().zip(&holders).enumerate().filter(|(_, (_, holder))| *holder.value == *node);
+    let choices = choices.filter_map(|(index, (set, holder))| {
+        let is_candidate = |member: &&ShardMember| {
+            member.session != holder.session && !member.is_draining && member.version == holder.version
+        };
+        let mut loads = set.members.iter().filter(is_candidate).map(|member| load(&member.value));
+        let next = loads.clone().next()?;
+        (next < load(node) && loads.any(|other| other + 2 <= load(node))).then_some((next, index))
+    });
+    choices.min().map(|(_, index)| index)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::state::{Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, State};
+    use crate::types::{ClusterTime, Seq, SessionId};
+
+    #[test]
+    fn singletons_spread_evenly_in_few_moves() {
+        for (nodes, singletons) in (1..=5).flat_map(|nodes| (1..=9).map(move |singletons| (nodes, singletons))) {
+            let (mut state, mut seq) = (State::default(), Seq(0));
+            let id = |index: usize| SetId::new(SetPurpose::Singleton, index.to_string());
+            let mut change = |state: &mut State, index: usize, session: SessionId, is_joining: bool| {
+                let join = ShardAction::Join { count: 1, value: session.to_string().into(), version: 0 };
+                let action = if is_joining { join } else { ShardAction::Leave };
+                let operation = Operation::Shards(ShardOperation { set: id(index), session, action });
+                seq = seq.next();
+                let command = Command::Client { session, seq, first_incomplete: seq, operation };
+                state.apply(ClusterTime(0), &command, &mut Vec::new());
+            };
+            let sets = |state: &State| -> Vec<ShardSet> {
+                let look = |index| state.query(&Query::Shards(ShardQuery::Set { set: id(index), known: None }));
+                (0..singletons).map(|index| look(index).try_into().unwrap()).collect()
+            };
+            let register = Command::Register { ttl: Duration::from_secs(60) };
+            let sessions: Vec<SessionId> = (0..nodes)
+                .map(|_| match state.apply(ClusterTime(0), &register, &mut Vec::new()) {
+                    crate::state::Answer::Registered(session) => session,
+                    other => panic!("no session: {other:?}"),
+                })
+                .collect();
+            sessions.iter().for_each(|node| (0..singletons).for_each(|index| change(&mut state, index, *node, true)));
+
+            let mut moves = 0;
+            while let Some((node, index)) =
+                sessions.iter().find_map(|node| Some((*node, singleton_to_yield(&node.to_string(), &sets(&state))?)))
+            {
+                change(&mut state, index, node, false);
+                change(&mut state, index, node, true);
+                moves += 1;
+                assert!(moves <= singletons * nodes, "{singletons} singletons never settle on {nodes} nodes");
+            }
+            let runs =
+                |node: &SessionId| sets(&state).iter().filter(|it| it.holder(0).unwrap().0.session == *node).count();
+            let most = sessions.iter().map(runs).max();
+            assert_eq!(most, Some(singletons.div_ceil(nodes)), "{singletons} singletons on {nodes} nodes");
+        }
+    }
+}

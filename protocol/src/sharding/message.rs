@@ -1,0 +1,155 @@
+//! The frames between the senders and the hosts of sharded actors.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::state::ActorFailure;
+use crate::types::{Fence, NodeId};
+
+/// The address of a sender or a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// The node, or the id that a client outside of a node has on its links.
+    pub node: NodeId,
+    /// The id of a host's session, or a random number of a sender. So an address never passes to another process.
+    pub port: u64,
+}
+
+/// The unit of transport.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Frame {
+    /// From a sender to a host.
+    Request(Request),
+    /// From a host to a sender.
+    Responses(Vec<Response>),
+}
+
+/// A request of a sender. Its batches, questions and messages take their ids from one counter.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Messages for one actor.
+    Deliver(Batch),
+    /// Asks which of these batches and calls the host is not working on. Answered with [`Response::Unknown`].
+    Ask {
+        /// The id of the question.
+        id: u64,
+        /// The ids of unconfirmed batches and unanswered calls.
+        open: Vec<u64>,
+    },
+}
+
+/// Messages of one sender for one actor, in order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// The id. A batch that is sent again gets a new one.
+    pub id: u64,
+    /// The grant under which the sender believes the host to hold the shard.
+    pub fence: Fence,
+    /// The version of the sender's message type.
+    pub version: u32,
+    /// The key of the actor.
+    pub key: Arc<str>,
+    /// The messages.
+    pub messages: Vec<Message>,
+}
+
+/// One message for an actor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// The id, which the reply repeats.
+    pub id: u64,
+    /// True if the sender waits for a reply.
+    pub is_call: bool,
+    /// The encoded message, at most [`MESSAGE_MAX`] bytes.
+    pub body: Bytes,
+}
+
+/// A response of a host.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The actor has taken all messages of this batch, or has ended with them.
+    Handled(u64),
+    /// This batch has not reached its actor, and may be sent again.
+    Retry(u64),
+    /// This batch has not reached its actor, and must not be sent again.
+    Rejected(u64, Failure),
+    /// The outcome of the call with this id.
+    Reply(u64, Result<Bytes, Failure>),
+    /// The host is not working on these batches and calls, and will not begin to.
+    Unknown {
+        /// The id of the question.
+        question: u64,
+        /// The ids of the batches and calls.
+        ids: Vec<u64>,
+    },
+}
+
+/// The reason why a message was not handled, or a call not answered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Failure {
+    /// The message was not sent, because the kind of actor had no host until its deadline.
+    NoHost,
+    /// The message was not sent until its deadline, because its actor was busy, moving or out of reach.
+    Expired,
+    /// The message was sent, and may or may not have been handled.
+    Unknown,
+    /// The host's message type has another version than the sender's.
+    OtherVersion {
+        /// The version of the host.
+        host: u32,
+    },
+    /// The host runs as many actors of this kind as it may.
+    TooManyActors {
+        /// Its limit.
+        limit: u64,
+    },
+    /// The actor has failed, or could not read the message.
+    Actor(ActorFailure),
+}
+
+impl Frame {
+    /// Returns the frame that the network sends back, in the host's name, if it cannot deliver this one.
+    #[must_use]
+    pub fn bounce(self) -> Option<Self> {
+        let response = match self {
+            Self::Request(Request::Deliver(batch)) => Response::Retry(batch.id),
+            Self::Request(Request::Ask { id, open }) => Response::Unknown { question: id, ids: open },
+            Self::Responses(_) => return None,
+        };
+        Some(Self::Responses(vec![response]))
+    }
+}
+
+impl Batch {
+    /// Returns the memory that the messages take, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.messages.iter().map(Message::size).sum()
+    }
+}
+
+impl Message {
+    pub(super) fn size(&self) -> usize {
+        OVERHEAD + self.body.len()
+    }
+}
+
+impl Response {
+    /// Returns an estimate of the encoded size, in bytes.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Reply(_, Ok(reply)) => OVERHEAD + reply.len(),
+            Self::Unknown { ids, .. } => OVERHEAD + 9 * ids.len(),
+            Self::Reply(_, Err(_)) | Self::Rejected(..) => 16 * OVERHEAD,
+            Self::Handled(_) | Self::Retry(_) => OVERHEAD,
+        }
+    }
+}
+
+/// The largest message or reply, in bytes, encoded.
+pub const MESSAGE_MAX: usize = 1024 * 1024;
+
+/// The memory that a message takes beside its body, in bytes.
+pub(super) const OVERHEAD: usize = 256;
