@@ -141,6 +141,7 @@ pub(crate) struct Arguments {
     pub(crate) known_addresses: watch::Sender<JoinAddresses>,
 }
 
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Connector {
     type Msg = Message;
     type State = State;

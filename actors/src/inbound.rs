@@ -20,8 +20,9 @@ use tokio::sync::watch;
 
 use crate::connector;
 use crate::election::Views;
-use crate::links::{Inbox, LinkEvent, Peer, Refusal, Role};
+use crate::links::{Class, Inbox, LinkEvent, Peer, Refusal, Role};
 use crate::outbound::Outbound;
+use crate::router::Router;
 
 /// The kind of this process. It decides what a refused link means.
 pub(crate) enum ProcessKind {
@@ -33,6 +34,15 @@ pub(crate) enum ProcessKind {
     LetIn,
 }
 
+/// Closes the router when the links end, or when the thread of the actors does.
+struct Closing(Router);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
 /// Runs until the links are shut down.
 pub(crate) async fn run(
     node: NodeId,
@@ -41,8 +51,10 @@ pub(crate) async fn run(
     connector: Option<ActorRef<connector::Message>>,
     mut kind: ProcessKind,
 ) {
+    let router = Closing(outbound.router().clone());
     while let Some((event, credit)) = inbox.take().await {
         match event {
+            LinkEvent::Message { peer, class: Class::Application, body } => router.0.receive(peer, &body, credit),
             LinkEvent::Message { peer, body, .. } => match Body::decode(&body) {
                 Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
                 Ok(body) => outbound.deliver_held(route::receive(peer.node, peer.incarnation, node, body), credit),
@@ -81,6 +93,7 @@ pub(crate) async fn run(
                 if let Some(connector) = connector.as_ref().filter(|_| peer.role.is_node()) {
                     let _ = connector.cast(connector::Message::LinkDown(peer.node));
                 }
+                router.0.on_link_down(peer);
                 route::link_down(peer.node, peer.incarnation, peer.role.is_node())
                     .into_iter()
                     .for_each(|local| outbound.deliver(local));
@@ -99,6 +112,7 @@ pub(crate) async fn run(
                 }
             }
             LinkEvent::Refused { addr, why } => kind.on_refused(node, addr, &why),
+            LinkEvent::Writable { node, class: Class::Application } => router.0.on_writable(node),
             LinkEvent::Writable { node, .. } => outbound.deliver(route::writable(node)),
         }
     }

@@ -25,6 +25,7 @@ mod master;
 mod node_runtime;
 mod outbound;
 mod remote;
+pub mod router;
 pub mod store;
 mod supervisor;
 pub mod task_history;

@@ -155,6 +155,7 @@ struct State<R: Recipient> {
     taken: Vec<R::Message>,
 }
 
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<R: Recipient> Actor for Batching<R> {
     type Msg = Serve;
     type State = State<R>;

@@ -19,6 +19,7 @@ use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker
 use crate::clock::Clock;
 use crate::links::{Credit, Links, SendError};
 use crate::mailbox::Mailbox;
+use crate::router::Router;
 use crate::store::StoreHandle;
 use crate::{client as client_actor, election, master as master_actor, worker as worker_actor};
 
@@ -33,6 +34,7 @@ struct Inner {
     incarnation: Incarnation,
     clock: Clock,
     links: Arc<dyn Links>,
+    router: Router,
     store: Option<StoreHandle>,
     routes: OnceLock<Routes>,
 }
@@ -53,7 +55,8 @@ impl Outbound {
         links: Arc<dyn Links>,
         store: Option<StoreHandle>,
     ) -> Self {
-        Self { inner: Arc::new(Inner { node, incarnation, clock, links, store, routes: OnceLock::new() }) }
+        let router = Router::new(node, &links);
+        Self { inner: Arc::new(Inner { node, incarnation, clock, links, router, store, routes: OnceLock::new() }) }
     }
 
     /// Sets the actors that receive inputs. Until then, inputs are dropped.
@@ -71,6 +74,10 @@ impl Outbound {
 
     pub(crate) fn links(&self) -> &dyn Links {
         &*self.inner.links
+    }
+
+    pub(crate) fn router(&self) -> &Router {
+        &self.inner.router
     }
 
     pub(crate) fn persist(&self, batch: Persist) {

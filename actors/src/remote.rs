@@ -62,6 +62,12 @@ impl Remote {
         self.parts.client.clone()
     }
 
+    /// Returns the router for the frames of sharded actors.
+    #[must_use]
+    pub fn router(&self) -> crate::router::Router {
+        self.parts.outbound.router().clone()
+    }
+
     /// Returns the reason why a node refused this client, as long as no node has accepted it.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {

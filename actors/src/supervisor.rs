@@ -36,6 +36,7 @@ impl Supervisor {
     }
 }
 
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Supervisor {
     type Msg = Stopping;
     type State = State;

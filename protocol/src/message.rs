@@ -53,6 +53,9 @@ pub enum Class {
     Data,
     /// Chunks of snapshots and backups. At most 512 KiB are in flight. If the window is full, the link is busy.
     Bulk,
+    /// The messages of [sharded actors](crate::sharding), which are no [`Body`]. At most 256 KiB are in flight, so they
+    /// take no credit from the cluster's own messages, and cannot queue up in front of them.
+    Application,
 }
 
 impl Body {

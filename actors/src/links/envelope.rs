@@ -51,6 +51,8 @@ pub(super) enum Body {
     /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
     /// it reads this form gets it (`Wire::takes_bundles`).
     Bundle(Vec<Bytes>),
+    /// Like [`Body::Credit`], for the application class. Only a peer that has sent messages of that class gets it.
+    ApplicationCredit(Total),
 }
 
 impl Envelope {
@@ -59,7 +61,7 @@ impl Envelope {
             Body::Whole { bytes, .. } | Body::Piece { bytes, .. } => bytes.len(),
             // The length of a message takes up to three bytes.
             Body::Bundle(messages) => messages.iter().map(|bytes| bytes.len() + 3).sum(),
-            Body::Credit(_) | Body::Bye => 0,
+            Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => 0,
         };
         let mut frame = Vec::with_capacity(content + MAX_ENVELOPE - MAX_PIECE);
         wire::encode_into(self, &mut frame, MAX_ENVELOPE).expect("a piece and its header fit into an envelope");

@@ -35,6 +35,8 @@ pub(super) trait Wire: Send + Sync {
     fn is_ready(&self) -> bool;
     /// Returns true if the peer reads [`Body::Bundle`]. Those of earlier releases do not.
     fn takes_bundles(&self) -> bool;
+    /// Returns true if the peer reads [`Class::Application`]. Those of earlier releases do not.
+    fn takes_application(&self) -> bool;
     /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
     /// Closes the connection and frees its resources. The other side notices it.
@@ -78,8 +80,8 @@ struct State {
     phase: Phase,
     /// The reason why the link ended, if it was up before.
     ended_by: Option<Closed>,
-    outgoing: [Outgoing; 3],
-    incoming: [Incoming; 3],
+    outgoing: [Outgoing; 4],
+    incoming: [Incoming; 4],
     bundle: Bundle,
 }
 
@@ -129,7 +131,7 @@ impl Link {
         common: Arc<Common>,
         wire: Box<dyn Wire>,
     ) -> Arc<Self> {
-        let classes = [Class::Control, Class::Data, Class::Bulk];
+        let classes = [Class::Control, Class::Data, Class::Bulk, Class::Application];
         let state = State {
             phase: Phase::Reserved,
             ended_by: None,
@@ -163,7 +165,7 @@ impl Link {
             return Err(SendError::TooLong { len: body.len() });
         }
         let mut state = self.lock();
-        if state.phase != Phase::Up {
+        if state.phase != Phase::Up || (class == Class::Application && !self.wire.takes_application()) {
             return Err(SendError::NoLink);
         }
         self.put_bundle(&mut state.bundle);
@@ -228,14 +230,17 @@ impl Link {
             Body::Piece { class, total, is_last, bytes } => {
                 let incoming = &mut state.incoming[class as usize];
                 if self.receive_piece(incoming, total, is_last, &bytes)? {
-                    self.announce(&mut state);
+                    self.announce(&mut state, class);
                 }
             }
             Body::Bundle(messages) => {
                 let incoming = &mut state.incoming[Class::Data as usize];
                 messages.into_iter().try_for_each(|bytes| self.receive_whole(incoming, bytes))?;
             }
-            Body::Credit(totals) => self.receive_credit(&mut state, totals),
+            Body::Credit(totals) => self.receive_credit(&mut state.outgoing, &totals),
+            Body::ApplicationCredit(total) => {
+                self.receive_credit(&mut state.outgoing[Class::Application as usize..], &[total]);
+            }
             Body::Bye => return Ok(Heard::Goodbye),
         }
         Ok(Heard::Something)
@@ -246,7 +251,7 @@ impl Link {
         let mut state = self.lock();
         let is_due = state.incoming[class as usize].ledger.free(held.messages, held.bytes);
         if is_due && matches!(state.phase, Phase::Up | Phase::Leaving) {
-            self.announce(&mut state);
+            self.announce(&mut state, class);
         }
     }
 
@@ -264,7 +269,7 @@ impl Link {
     pub(super) fn nudge(&self) {
         let mut state = self.lock();
         if state.phase == Phase::Up {
-            self.announce(&mut state);
+            self.announce(&mut state, Class::Control);
         }
     }
 
@@ -380,8 +385,8 @@ impl Link {
         Ok(is_due)
     }
 
-    fn receive_credit(&self, state: &mut State, totals: [Total; 3]) {
-        for (outgoing, freed) in state.outgoing.iter_mut().zip(totals) {
+    fn receive_credit(&self, classes: &mut [Outgoing], totals: &[Total]) {
+        for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {
                 self.pump(outgoing);
                 if mem::take(&mut outgoing.owes_writable) {
@@ -404,8 +409,13 @@ impl Link {
         }
     }
 
-    fn announce(&self, state: &mut State) {
-        self.put(Body::Credit([0, 1, 2].map(|class: usize| state.incoming[class].ledger.announce())));
+    /// Sends the credit of a class. The cluster's own three classes share one frame.
+    fn announce(&self, state: &mut State, class: Class) {
+        let mut credit = |class: Class| state.incoming[class as usize].ledger.announce();
+        self.put(match class {
+            Class::Application => Body::ApplicationCredit(credit(class)),
+            _ => Body::Credit([Class::Control, Class::Data, Class::Bulk].map(credit)),
+        });
     }
 
     fn deliver(self: &Arc<Self>, class: Class, body: Bytes, held: Total) {
@@ -440,7 +450,7 @@ impl Link {
         match body {
             Body::Whole { class, .. } | Body::Piece { class, .. } if *class == Class::Control => {}
             Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.stir.notify_one(),
-            Body::Credit(_) | Body::Bye => {}
+            Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => {}
         }
     }
 

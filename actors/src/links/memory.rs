@@ -386,6 +386,10 @@ impl Wire for MemoryWire {
         true
     }
 
+    fn takes_application(&self) -> bool {
+        true
+    }
+
     fn put(&self, frame: Vec<u8>) {
         let _ = self.parcels.send((Instant::now(), Parcel::Frame(frame)));
     }

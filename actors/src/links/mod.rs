@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub mod cluster;
 mod counts;
 mod envelope;
+mod failures;
 mod inbox;
 mod link;
 pub mod memory;
@@ -35,6 +36,7 @@ mod table;
 mod window;
 
 pub use counts::Counts;
+pub use failures::{FailingLink, LinkFault};
 pub use inbox::{Credit, Inbox};
 pub use link::MAX_CONTROL;
 pub use protocol::message::Class;
@@ -86,6 +88,11 @@ pub trait Links: Send + Sync + 'static {
 
     /// Returns the numbers of dropped messages since the start.
     fn counts(&self) -> Counts;
+
+    /// Returns a link that keeps failing, if there is one.
+    fn failing(&self) -> Option<FailingLink> {
+        None
+    }
 
     /// Returns the exchange of the output of attempts. Links in memory have none.
     fn output(&self) -> Option<cluster::Output> {
@@ -310,7 +317,7 @@ pub enum SendError {
     /// The window is full. Try again after [`LinkEvent::Writable`].
     #[error("the peer is busy")]
     Busy,
-    /// There is no link to that node.
+    /// There is no link to that node, or the node is too old for the class of the message.
     #[error("no link to the peer")]
     NoLink,
     /// The message is longer than [`protocol::wire::MAX_ENCODED`], or than [`MAX_CONTROL`] in the control class.

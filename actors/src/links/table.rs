@@ -283,6 +283,9 @@ mod tests {
         fn takes_bundles(&self) -> bool {
             !self.is_old_peer
         }
+        fn takes_application(&self) -> bool {
+            !self.is_old_peer
+        }
         fn put(&self, frame: Vec<u8>) {
             self.sent.lock().unwrap().push(Envelope::decode(&frame).unwrap().body);
         }
@@ -374,6 +377,23 @@ mod tests {
             table.flush();
             assert_eq!(*tape.sent.lock().unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn application_messages_have_a_window_of_their_own_and_reach_no_old_peer() {
+        let message = Bytes::from(vec![7; 1000]);
+        let (table, _inbox, good) = linked();
+        let accepted = (0..).take_while(|_| table.send(NodeId(2), Class::Application, message.clone()).is_ok()).count();
+        assert_eq!(accepted as u64, limit(Class::Application).bytes / cost(1000));
+        for class in [Class::Control, Class::Data, Class::Bulk] {
+            assert_eq!(table.send(NodeId(2), class, message.clone()), Ok(()));
+        }
+        let credit = Body::ApplicationCredit(crate::links::window::Total { messages: 1, bytes: cost(1000) });
+        table.receive(&Envelope { body: credit, ..good }.encode());
+        assert_eq!(table.send(NodeId(2), Class::Application, message.clone()), Ok(()));
+
+        let (table, _inbox, _) = linked_over(&Tape { is_old_peer: true, ..Tape::default() });
+        assert_eq!(table.send(NodeId(2), Class::Application, message), Err(SendError::NoLink));
     }
 
     #[test]

@@ -104,6 +104,7 @@ pub(super) fn limit(class: Class) -> Total {
         Class::Control => Total { messages: 64, bytes: 64 * 1024 },
         Class::Data => Total { messages: 1 << 20, bytes: 448 * 1024 },
         Class::Bulk => Total { messages: 1 << 20, bytes: 512 * 1024 },
+        Class::Application => Total { messages: 1 << 20, bytes: 256 * 1024 },
     }
 }
 

@@ -30,6 +30,12 @@ impl Traces {
         peers.into_iter().filter(|peer| peer.role == links::Role::Node).map(|peer| peer.node).collect()
     }
 
+    /// Returns a link that keeps failing, if there is one.
+    #[must_use]
+    pub fn failing_link(&self) -> Option<links::FailingLink> {
+        self.outbound.links().failing()
+    }
+
     /// Returns the session under which the node runs attempts, if it has one.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {

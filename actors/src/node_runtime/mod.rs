@@ -80,6 +80,12 @@ impl NodeRuntime {
         self.parts.client.clone()
     }
 
+    /// Returns the router for the frames of sharded actors.
+    #[must_use]
+    pub fn router(&self) -> crate::router::Router {
+        self.parts.outbound.router().clone()
+    }
+
     /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
     pub async fn status(&self) -> Option<Status> {
         self.probe().status().await

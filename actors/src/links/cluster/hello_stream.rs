@@ -17,6 +17,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
+use super::announcements::Filter;
+use super::gateway::PeerGateway;
 use super::hello::Hello;
 use super::stream::{Ending, Guard, Reader, Writer};
 use crate::links::Refusal;
@@ -156,17 +158,17 @@ impl HelloStream {
     }
 
     /// Turns the stream into that of a link.
-    pub(super) fn into_link(self) -> LinkStream {
+    pub(super) fn into_link(self, peer: Arc<PeerGateway>) -> LinkStream {
         match self {
             Self::Plain(stream) => {
                 let (guard, reader, writer, ended) = Guard::new(stream);
                 let reader = BufReader::with_capacity(READ_BUFFER, reader);
-                LinkStream { guard, ended, halves: halves(reader, writer) }
+                LinkStream { guard, ended, halves: halves(Filter::new(reader, peer), writer) }
             }
             Self::Secure(secure) => {
                 let Secure { tls, guard, ended } = *secure;
                 let (reader, writer) = tokio::io::split(tls);
-                LinkStream { guard, ended, halves: halves(reader, writer) }
+                LinkStream { guard, ended, halves: halves(Filter::new(reader, peer), writer) }
             }
         }
     }

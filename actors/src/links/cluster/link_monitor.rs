@@ -7,12 +7,12 @@
 //!   whole time again, because its data may wait unread in the socket.
 //! * After the last frame of a burst, two frames without new information follow. They show the peer's kernel that an
 //!   earlier frame is missing, so it is sent again at once and not after the kernel's timer of 200 ms. An idle link
-//!   sends none of them.
+//!   sends one such frame every two seconds, as a sign of life.
 //! * If the peer's side closes the link, this is reported within two milliseconds. In this time, the frames that it
 //!   sent before pass through the mailboxes of the session.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ractor_cluster::NetworkStream;
 use tokio::sync::mpsc;
@@ -20,6 +20,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Shared;
 use super::evidence::{self, Answered};
+use super::gateway::PeerGateway;
 use super::session::{Opening, Session};
 use super::stream::{Ending, Guard, Progress};
 use crate::links::Closed;
@@ -32,7 +33,7 @@ pub(super) struct LinkMonitor {
     pub guard: Arc<Guard>,
     pub ended: mpsc::Receiver<Ending>,
     pub is_dialled_by_us: bool,
-    pub peers_gateway: String,
+    pub peers_gateway: Arc<PeerGateway>,
 }
 
 /// Age, silence and write stall of one link, counted in checks. There is one check every 500 ms ([`LOOK`]).
@@ -51,8 +52,9 @@ impl LinkMonitor {
             link: &self.link,
             guard: &self.guard,
             fatal: self.shared.fatal.clone(),
-            our_gateway: self.shared.gateway_name(),
-            peers_gateway: std::mem::take(&mut self.peers_gateway),
+            our_gateway: self.shared.gateway_actor.clone(),
+            our_name: self.shared.gateway_name(),
+            peer: &self.peers_gateway,
             cookie: &self.shared.cookie,
             is_dialled_by_us: self.is_dialled_by_us,
         };
@@ -79,7 +81,7 @@ impl LinkMonitor {
         let mut looks = interval(LOOK);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut watch = Watch::default();
-        let link = self.link.clone();
+        let (link, mut frames) = (self.link.clone(), 0);
         let nudges = nudge(&link);
         tokio::pin!(nudges);
         loop {
@@ -97,6 +99,12 @@ impl LinkMonitor {
                         return why;
                     }
                     self.guard.note_silence(LOOK * watch.silent);
+                    if watch.age.is_multiple_of(PING_LOOKS) {
+                        if link.frames() == frames {
+                            link.nudge();
+                        }
+                        frames = link.frames();
+                    }
                 }
             }
         }
@@ -110,6 +118,9 @@ impl LinkMonitor {
             answered = timeout(GRACE, evidence::ask(peer.addr)).await.ok();
         }
         table.close(&self.link, why);
+        if peer.role.is_node() {
+            self.note_failure(self.link.ended_by().unwrap_or(why));
+        }
         let is_crash = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
         self.guard.cut(is_crash);
         if self.link.ended_by().is_some() {
@@ -118,6 +129,13 @@ impl LinkMonitor {
         self.shared.changed();
         if self.link.ended_by() == Some(Closed::ByPeer) && peer.role.is_node() {
             evidence::gather(&self.shared, peer, answered == Some(Answered::Refused));
+        }
+    }
+
+    fn note_failure(&self, why: Closed) {
+        let (peer, age) = (self.link.peer, self.link.born.elapsed());
+        if let Some(fault) = self.shared.failures().note(peer, why, age, Instant::now()) {
+            tracing::warn!(peer = %peer.node, addr = %peer.addr, "the link to a node keeps failing: {fault}");
         }
     }
 }
@@ -164,6 +182,9 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Checks without received data after which a link is closed. A healthy session sends something at least every five
 /// seconds.
 const IDLE_LOOKS: u32 = 20;
+
+/// Checks without a sent frame after which a link sends a sign of life.
+const PING_LOOKS: u32 = 4;
 
 /// Checks without progress of a write after which a link is closed.
 const STALL_LOOKS: u32 = 20;

@@ -2,7 +2,8 @@
 //!
 //! 1. The accept loop and the diallers exchange hellos and decide which streams become links. With a secret, both sides
 //!    first do a TLS handshake.
-//! 2. A session of ractor_cluster gets the stream, behind a guard.
+//! 2. A session of ractor_cluster gets the stream, behind a guard. It connects the gateways of the two processes, and
+//!    no other actors.
 //! 3. A monitor watches each link. If the peer's side closes it, the monitor searches for evidence of death.
 //!
 //! # Invariants
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::{ClusterId, NodeId};
-use ractor::ActorRef;
+use ractor::{ActorCell, ActorRef};
 use security::{Keyring, Name, Tls, Warnings, audit, unix_time};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
@@ -35,19 +36,20 @@ pub use self::file_messages::{
 };
 pub use self::files::Caller;
 pub use self::gate::JoinGate;
+use self::gateway::{GatewayWire, LinkGateway, PeerGateway, gateway_name};
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{LogView, Output, OutputPart, OutputQuestion};
-use self::session::{GatewayWire, LinkGateway, gateway_name};
 pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
+use super::failures::{FailingLink, Failures};
 use super::table::{Newcomer, Table, next_generation};
 use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
 use crate::fatal::Fatal;
 use crate::supervisor::{Stopping, Supervisor};
 
 mod accept;
-mod compat;
+mod announcements;
 mod copies;
 mod credentials;
 mod dial;
@@ -57,6 +59,7 @@ mod files;
 #[cfg(test)]
 mod forms;
 mod gate;
+mod gateway;
 mod handshakes;
 mod hello;
 mod hello_stream;
@@ -125,6 +128,7 @@ struct Shared {
     address: SocketAddr,
     /// The random part of this gateway's name.
     gateway: u64,
+    gateway_actor: ActorCell,
     cookie: String,
     tls: Option<Arc<Tls>>,
     insecure: bool,
@@ -139,6 +143,7 @@ struct Shared {
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
     suspects: Mutex<evidence::Suspects>,
+    failures: Mutex<Failures>,
     /// Counts the changes that may give the diallers something to do.
     changes: watch::Sender<u64>,
     /// Stops accepting, dialling and the search for evidence.
@@ -195,8 +200,12 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     let cookie = cookie(&identity.cluster_name, secret.as_deref());
     let node = identity.node;
     let (table, inbox) = Table::new(identity);
+    let fatal = Fatal::default();
+    let supervisor = Supervisor::start("links", node, fatal.clone()).await;
+    let gateway_actor = LinkGateway::spawn(table.clone(), supervisor.get_cell()).await;
     let shared = Arc::new(Shared {
         gateway: rand::random(),
+        gateway_actor: gateway_actor.map_err(|error| StartError::LinkGateway(error.to_string()))?,
         table,
         address: advertise.unwrap_or(bound),
         cookie,
@@ -210,13 +219,11 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         targets: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),
         suspects: Mutex::default(),
+        failures: Mutex::default(),
         changes: watch::channel(0).0,
         stop: CancellationToken::new(),
-        fatal: Fatal::default(),
+        fatal,
     });
-    let failed = |error: ractor::SpawnErr| StartError::LinkGateway(error.to_string());
-    let supervisor = Supervisor::start("links", node, shared.fatal.clone()).await;
-    LinkGateway::spawn(shared.table.clone(), shared.gateway_name(), supervisor.get_cell()).await.map_err(failed)?;
     if let Some(listener) = listener {
         shared.spawn(accept::run(shared.clone(), listener));
     }
@@ -298,6 +305,10 @@ impl Links for ClusterLinks {
         self.shared.table.common.counters.read()
     }
 
+    fn failing(&self) -> Option<FailingLink> {
+        self.shared.failures().failing(std::time::Instant::now())
+    }
+
     fn output(&self) -> Option<Output> {
         Some(Output(self.shared.clone()))
     }
@@ -331,10 +342,10 @@ impl Shared {
     ) {
         let addr = theirs.address(from);
         let Hello { node, incarnation, role, gateway, link: peers_name, .. } = theirs;
-        let LinkStream { guard, ended, halves } = stream.into_link();
+        let peers_gateway = Arc::new(PeerGateway::new(gateway_name(node, incarnation, gateway)));
+        let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
         let generation = next_generation();
-        let peers_gateway = gateway_name(node, incarnation, gateway);
-        let wire = GatewayWire::new(generation, peers_gateway.clone(), guard.clone());
+        let wire = GatewayWire { peer: peers_gateway.clone(), guard: guard.clone() };
         let newcomer = Newcomer { node, incarnation, role, addr, name: ours.link, peers_name };
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
@@ -380,6 +391,10 @@ impl Shared {
 
     fn targets(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, TargetState>> {
         self.targets.lock().expect("nobody panics under this lock")
+    }
+
+    fn failures(&self) -> MutexGuard<'_, Failures> {
+        self.failures.lock().expect("no holder of the lock panics")
     }
 
     fn suspects(&self) -> MutexGuard<'_, evidence::Suspects> {

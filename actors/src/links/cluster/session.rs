@@ -1,58 +1,34 @@
-//! The use of ractor_cluster: one session per link, and one gateway actor per node that all peers write to.
+//! The session of ractor_cluster that carries one link.
 //!
 //! We start each [`NodeSession`] ourselves, with a registrar of its own, and do not run a `NodeServer`, for three
 //! reasons. Its listener cannot be turned off and would accept connections without a hello. It chooses between sessions
 //! by name, so a half-open session can block its successor. And its single mailbox delays handshakes. The hello has
 //! already decided which link stays.
 //!
+//! Left alone, a session exports every serializable actor and every process group of the process as soon as it is
+//! authenticated. Just before that, it asks its registrar if it may continue. The registrar never answers this
+//! question. [`PrivateSession`] drops the waiting step instead, and has the session announce the gateway alone.
+//! The dropped step would also have started the session's pings, so the monitor of the link sends its own.
+//!
 //! # Invariants
 //!
-//! * The gateway's message is the only one that peers can send. It has no name and is raw bytes, so nothing is decoded
-//!   in a place where an error would cause a panic.
-//! * A peer's gateway is found by its group, which the hello named, and by the number of *our* session to it. So a
-//!   proxy never outlives its link, and two nodes in one process never confuse their gateways.
-//! * We only send messages to a proxy. Stopping it would end its session.
+//! * A peer can write only to the gateway, because a session refuses messages for actors that it has not announced.
+//! * The cost of a session does not depend on the number of actors in the process.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::{Incarnation, NodeId};
-use ractor::message::{BoxedDowncastErr, SerializedMessage};
-use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent, pg};
+use ractor::pg::{self, GroupChangeMessage};
+use ractor::registry::PidLifecycleEvent;
+use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, SpawnErr, SupervisionEvent};
 use ractor_cluster::node::{NodeConnectionMode, SessionCheckReply};
 use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionMessage};
+use tokio::sync::Notify;
 
-use super::compat;
+use super::gateway::{self, PeerGateway};
 use super::stream::{Ending, Guard};
 use crate::fatal::Fatal;
-use crate::links::link::{Link, Wire};
-use crate::links::table::Table;
-
-/// One encoded envelope for a gateway.
-pub(super) struct Frame(Vec<u8>);
-
-/// The actor that all peers of this node write to.
-pub(super) struct LinkGateway {
-    table: Arc<Table>,
-}
-
-/// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
-struct Registrar {
-    fatal: Fatal,
-    link: Arc<Link>,
-    guard: Arc<Guard>,
-    peers_gateway: String,
-}
-
-/// The connection of a link: the proxy of the peer's gateway, as soon as the session has created it.
-pub(super) struct GatewayWire {
-    generation: u64,
-    peers_gateway: String,
-    proxy: OnceLock<ActorCell>,
-    /// Found out with the first message. A session knows all groups of its peer before it carries any.
-    takes_bundles: OnceLock<bool>,
-    guard: Arc<Guard>,
-}
+use crate::links::link::Link;
 
 /// A running session.
 pub(super) struct Session {
@@ -65,29 +41,53 @@ pub(super) struct Opening<'a> {
     pub link: &'a Arc<Link>,
     pub guard: &'a Arc<Guard>,
     pub fatal: Fatal,
-    pub our_gateway: String,
-    pub peers_gateway: String,
+    pub our_gateway: ActorCell,
+    pub our_name: String,
+    pub peer: &'a Arc<PeerGateway>,
     pub cookie: &'a str,
     pub is_dialled_by_us: bool,
 }
 
-impl LinkGateway {
-    /// Starts the gateway, which ends with its supervisor. Peers find it in the group `name`. The actor itself has no
-    /// name, because ractor_cluster would send it to every peer.
-    pub(super) async fn spawn(table: Arc<Table>, name: String, supervisor: ActorCell) -> Result<(), SpawnErr> {
-        let (gateway, _) = Actor::spawn_linked(None, Self { table }, (), supervisor).await?;
-        compat::announce_bundles(&name, gateway.get_cell());
-        pg::join(name, vec![gateway.get_cell()]);
-        Ok(())
-    }
+/// A [`NodeSession`] that announces only the gateway.
+struct PrivateSession {
+    inner: NodeSession,
+    authenticated: Arc<Notify>,
+    our_gateway: ActorCell,
+    our_name: String,
+    peer: Arc<PeerGateway>,
+    link: Arc<Link>,
+    fatal: Fatal,
 }
+
+/// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
+struct Registrar {
+    authenticated: Arc<Notify>,
+    guard: Arc<Guard>,
+    peer: Arc<PeerGateway>,
+}
+
+/// The progress of a session, as its registrar sees it.
+enum Handshake {
+    Running,
+    Authenticated,
+    /// The session's last question. Dropping the port would be an answer, too.
+    Unanswered {
+        _port: RpcReplyPort<SessionCheckReply>,
+    },
+}
+
+type Outcome<T = ()> = Result<T, ActorProcessingErr>;
+
+type SessionState = <NodeSession as Actor>::State;
 
 impl Session {
     pub(super) async fn open(opening: Opening<'_>, stream: NetworkStream) -> Result<Self, SpawnErr> {
-        let Opening { link, guard, fatal, our_gateway, peers_gateway, cookie, is_dialled_by_us } = opening;
-        let registrar = Registrar { fatal, link: link.clone(), guard: guard.clone(), peers_gateway };
+        let Opening { link, guard, fatal, our_gateway, our_name, peer, cookie, is_dialled_by_us } = opening;
+        let (authenticated, link, peer) = (Arc::new(Notify::new()), link.clone(), peer.clone());
+        let registrar = Registrar { authenticated: authenticated.clone(), guard: guard.clone(), peer: peer.clone() };
         let (registrar, _) = Actor::spawn(None, registrar, ()).await?;
-        let session = node_session(link.peer.generation, !is_dialled_by_us, cookie, &registrar, our_gateway);
+        let inner = node_session(link.peer.generation, !is_dialled_by_us, cookie, &registrar, our_name.clone());
+        let session = PrivateSession { inner, authenticated, our_gateway, our_name, peer, link, fatal };
         match Actor::spawn_linked(None, session, stream, registrar.get_cell()).await {
             Ok((session, _)) => Ok(Self { session, registrar }),
             Err(error) => {
@@ -106,103 +106,95 @@ impl Session {
     }
 }
 
-impl GatewayWire {
-    pub(super) fn new(generation: u64, peers_gateway: String, guard: Arc<Guard>) -> Self {
-        Self { generation, peers_gateway, proxy: OnceLock::new(), takes_bundles: OnceLock::new(), guard }
-    }
-
-    fn is_ours(&self, cell: &ActorCell) -> bool {
-        matches!(cell.get_id(), ActorId::Remote { node_id, .. } if node_id == self.generation)
-    }
-}
-
-impl Wire for GatewayWire {
-    fn is_ready(&self) -> bool {
-        if self.proxy.get().is_none()
-            && let Some(proxy) = pg::get_members(&self.peers_gateway).into_iter().find(|cell| self.is_ours(cell))
-        {
-            let _ = self.proxy.set(proxy);
+impl PrivateSession {
+    /// Has the session tell its peer about the gateway, with the events by which ractor reports new actors and groups.
+    async fn announce_gateway(&self, myself: &ActorRef<NodeSessionMessage>, state: &mut SessionState) -> Outcome {
+        let spawn = SupervisionEvent::PidLifecycleEvent(PidLifecycleEvent::Spawn(self.our_gateway.clone()));
+        self.inner.handle_supervisor_evt(myself.clone(), spawn, state).await?;
+        for group in gateway::groups(&self.our_name) {
+            let join = GroupChangeMessage::Join(pg::DEFAULT_SCOPE.into(), group, vec![self.our_gateway.clone()]);
+            self.inner
+                .handle_supervisor_evt(myself.clone(), SupervisionEvent::ProcessGroupChanged(join), state)
+                .await?;
         }
-        self.proxy.get().is_some()
-    }
-
-    fn takes_bundles(&self) -> bool {
-        let Some(proxy) = self.proxy.get() else { return false };
-        *self.takes_bundles.get_or_init(|| compat::takes_bundles(&self.peers_gateway, proxy))
-    }
-
-    fn put(&self, frame: Vec<u8>) {
-        if let Some(proxy) = self.proxy.get() {
-            let cast = SerializedMessage::Cast { variant: String::new(), args: frame, metadata: None };
-            // If the proxy has ended, so has the session, and the registrar knows.
-            let _ = proxy.send_serialized(cast);
-        }
-    }
-
-    fn cut(&self) {
-        self.guard.end(Ending::Cut);
-    }
-
-    fn silent_for(&self) -> Duration {
-        self.guard.silent_for()
-    }
-}
-
-impl ractor::Message for Frame {
-    fn serializable() -> bool {
-        true
-    }
-
-    fn serialize(self) -> Result<SerializedMessage, BoxedDowncastErr> {
-        Ok(SerializedMessage::Cast { variant: String::new(), args: self.0, metadata: None })
-    }
-
-    fn deserialize(message: SerializedMessage) -> Result<Self, BoxedDowncastErr> {
-        match message {
-            SerializedMessage::Cast { args, .. } => Ok(Self(args)),
-            _ => Err(BoxedDowncastErr),
-        }
-    }
-}
-
-impl Actor for LinkGateway {
-    type Msg = Frame;
-    type State = ();
-    type Arguments = ();
-
-    async fn pre_start(&self, _: ActorRef<Frame>, (): ()) -> Result<(), ActorProcessingErr> {
         Ok(())
     }
 
-    async fn handle(&self, _: ActorRef<Frame>, frame: Frame, (): &mut ()) -> Result<(), ActorProcessingErr> {
-        self.table.receive(&frame.0);
-        Ok(())
+    /// Brings the link up if the session has created the mirror of the peer's gateway.
+    fn look_for_mirror(&self, myself: &ActorRef<NodeSessionMessage>) {
+        let Some(mirror) = myself.get_children().into_iter().find(|child| !child.get_id().is_local()) else { return };
+        self.peer.mirror.get_or_init(|| mirror);
+        self.fatal.catch("the start of a link", || self.link.raise());
+        if !self.peer.takes_application() {
+            // Releases up to 0.9.0 wait for the end of our announcements, or else for our first envelope.
+            self.link.nudge();
+        }
     }
 }
 
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
+impl Actor for PrivateSession {
+    type Msg = NodeSessionMessage;
+    type State = SessionState;
+    type Arguments = NetworkStream;
+
+    async fn pre_start(&self, myself: ActorRef<Self::Msg>, stream: NetworkStream) -> Outcome<SessionState> {
+        self.inner.pre_start(myself, stream).await
+    }
+
+    async fn post_stop(&self, myself: ActorRef<Self::Msg>, state: &mut SessionState) -> Outcome {
+        self.inner.post_stop(myself, state).await
+    }
+
+    async fn handle(&self, myself: ActorRef<Self::Msg>, message: Self::Msg, state: &mut SessionState) -> Outcome {
+        if self.peer.mirror.get().is_some() {
+            return self.inner.handle(myself, message, state).await;
+        }
+        let is_authenticated = tokio::select! {
+            biased;
+            () = self.authenticated.notified() => true,
+            handled = self.inner.handle(myself.clone(), message, state) => handled.map(|()| false)?,
+        };
+        if is_authenticated {
+            return self.announce_gateway(&myself, state).await;
+        }
+        self.look_for_mirror(&myself);
+        Ok(())
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<Self::Msg>,
+        event: SupervisionEvent,
+        state: &mut SessionState,
+    ) -> Outcome {
+        self.inner.handle_supervisor_evt(myself, event, state).await
+    }
+}
+
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Registrar {
     type Msg = NodeServerMessage;
-    type State = ();
+    type State = Handshake;
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<Self::Msg>, (): ()) -> Result<(), ActorProcessingErr> {
-        Ok(())
+    async fn pre_start(&self, _: ActorRef<Self::Msg>, _: ()) -> Outcome<Handshake> {
+        Ok(Handshake::Running)
     }
 
-    async fn handle(&self, _: ActorRef<Self::Msg>, message: Self::Msg, (): &mut ()) -> Result<(), ActorProcessingErr> {
+    async fn handle(&self, _: ActorRef<Self::Msg>, message: Self::Msg, handshake: &mut Handshake) -> Outcome {
         match message {
-            NodeServerMessage::CheckSession { reply, .. } => {
+            NodeServerMessage::CheckSession { reply, .. } if matches!(handshake, Handshake::Running) => {
                 let _ = reply.send(SessionCheckReply::NoOtherConnection);
             }
+            NodeServerMessage::CheckSession { reply, .. } => *handshake = Handshake::Unanswered { _port: reply },
+            NodeServerMessage::ConnectionAuthenticated(_) => {
+                *handshake = Handshake::Authenticated;
+                self.authenticated.notify_one();
+            }
             // The session must be with the process that sent the hello.
-            NodeServerMessage::UpdateSession { name, .. } if name.name != self.peers_gateway => {
+            NodeServerMessage::UpdateSession { name, .. } if name.name != self.peer.name => {
                 self.guard.end(Ending::Session);
-            }
-            NodeServerMessage::ConnectionReady(_) => {
-                self.fatal.catch("the start of a link", || self.link.raise());
-            }
-            NodeServerMessage::GetSessions(reply) => {
-                let _ = reply.send(std::collections::HashMap::new());
             }
             _ => {}
         }
@@ -213,19 +205,13 @@ impl Actor for Registrar {
         &self,
         _: ActorRef<Self::Msg>,
         event: SupervisionEvent,
-        (): &mut (),
-    ) -> Result<(), ActorProcessingErr> {
+        _: &mut Handshake,
+    ) -> Outcome {
         if matches!(event, SupervisionEvent::ActorTerminated(..) | SupervisionEvent::ActorFailed(..)) {
             self.guard.end(Ending::Session);
         }
         Ok(())
     }
-}
-
-/// Returns the name of a gateway. It is the name of the group in which the gateway is the only member, and the node's
-/// name in sessions.
-pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) -> String {
-    format!("tenure.gateway/{node}.{incarnation}.{random:016x}")
 }
 
 /// Creates a session with our own number. ractor_cluster does not export the type of a node name, so one is taken from
@@ -241,8 +227,9 @@ fn node_session(
     let NodeServerMessage::UpdateSession { mut name, .. } = carrier else { unreachable!("it was just made") };
     name.connection_string = own_name.clone();
     name.name = own_name;
-    let mode = NodeConnectionMode::Isolated;
-    NodeSession::new(generation, is_server, cookie.into(), registrar.clone(), name, mode)
+    // The number is a part of the mirror's id. A `NodeServer` of the application counts its sessions up from zero.
+    let number = u64::MAX - generation;
+    NodeSession::new(number, is_server, cookie.into(), registrar.clone(), name, NodeConnectionMode::Isolated)
         .with_max_inbound_frame_size(MAX_FRAME)
 }
 

@@ -52,9 +52,50 @@ async fn both_ends_of_a_link_learn_that_the_other_reads_bundles() {
 }
 
 #[tokio::test]
+async fn the_actors_and_groups_of_the_application_stay_in_their_process() {
+    struct Device;
+
+    #[cfg_attr(feature = "async-trait", ractor::async_trait)]
+    impl ractor::Actor for Device {
+        type Msg = u64;
+        type State = ();
+        type Arguments = ();
+
+        async fn pre_start(&self, _: ActorRef<u64>, _: ()) -> Result<(), ractor::ActorProcessingErr> {
+            Ok(())
+        }
+    }
+
+    // One announcement of this name would exceed the largest frame.
+    let spawn = async |letter: &str| {
+        let (device, _) = ractor::Actor::spawn(Some(letter.repeat(2 << 20)), Device, ()).await.unwrap();
+        ractor::pg::join("devices".into(), vec![device.get_cell()]);
+        device
+    };
+    let earlier = spawn("a").await;
+    let [(a, _inbox_a), (_b, mut inbox_b)] = two().await;
+    let later = spawn("b").await;
+    a.send(NodeId(2), Class::Data, "behind all announcements".into()).unwrap();
+    assert_eq!(message(&mut inbox_b).await, "behind all announcements");
+    assert_eq!(ractor::pg::get_members(&"devices".into()).len(), 2);
+    assert!(ractor::pg::which_groups().iter().all(|group| !group.starts_with("tenure")));
+    [earlier, later].iter().for_each(|device| device.stop(None));
+}
+
+#[tokio::test]
+async fn a_link_that_keeps_failing_is_reported_with_its_cause() {
+    let [(a, mut inbox_a), (b, _inbox_b)] = two().await;
+    while b.failing().is_none() {
+        a.close(NodeId(2));
+        up(&mut inbox_a).await;
+    }
+    assert_eq!(b.failing(), Some(FailingLink { node: NodeId(1), fault: crate::links::LinkFault::Closed }));
+}
+
+#[tokio::test]
 async fn the_end_of_the_gateway_stops_the_node_unless_the_links_were_shut_down() {
     let [(a, _inbox_a), (b, _inbox_b)] = two().await;
-    let [of_a, of_b] = [&a, &b].map(|links| ractor::pg::get_local_members(&links.shared.gateway_name()).remove(0));
+    let [of_a, of_b] = [&a, &b].map(|links| links.shared.gateway_actor.clone());
     let limit = Duration::from_secs(30);
     of_a.kill();
     let why = tokio::time::timeout(limit, a.fatal().raised()).await.expect("the node is told");
@@ -655,8 +696,7 @@ async fn measure_as_a_task() {
     println!("killed: reaped after {reaped:?}, down after {heard:?}, evidence after {:?}", start.elapsed());
 }
 
-/// Peers can write to any actor with a primitive message type, and ractor_cluster announces it to them without being
-/// asked.
+/// A `NodeServer` of the application exports every actor with a serializable or primitive message type.
 #[test]
 fn only_the_gateway_can_be_written_to_by_a_peer() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
@@ -674,8 +714,8 @@ fn only_the_gateway_can_be_written_to_by_a_peer() {
 }
 
 fn check(path: &std::path::Path, source: &str) {
-    let is_session = path.ends_with("links/cluster/session.rs");
-    assert!(is_session || !source.contains("fn serializable()"), "{path:?} makes a message remotable");
+    let is_gateway = path.ends_with("links/cluster/gateway.rs");
+    assert!(is_gateway || !source.contains("fn serializable()"), "{path:?} makes a message remotable");
     let is_links = path.components().any(|part| part.as_os_str() == "links");
     assert!(is_links || !source.contains("ractor_cluster::"), "{path:?} knows ractor_cluster");
     for line in source.lines().filter(|line| line.trim_start().starts_with("type Msg = ")) {

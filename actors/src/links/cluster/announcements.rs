@@ -1,0 +1,239 @@
+//! The filter that hides a peer's actors and process groups from our session of ractor_cluster.
+//!
+//! A session mirrors every actor that its peer announces, and adds the mirrors to the process groups of this process.
+//! Nodes up to release 0.9.0 announce all actors of their application, in one frame of any size. So the filter reads
+//! the beginning of each frame and skips all announcements. From the groups of the peer's gateway, it takes the
+//! gateway's id and its abilities.
+//!
+//! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers.
+//!
+//! # Invariants
+//!
+//! * The session hears of one remote actor, the peer's gateway, and of no group.
+//! * The filter holds at most [`HEAD_MAX`] bytes of a frame, however long the frame is.
+
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::gateway::PeerGateway;
+
+/// Reads the frames of a peer, without its announcements.
+pub(super) struct Filter<R> {
+    reader: R,
+    gateway: Arc<PeerGateway>,
+    has_found_gateway: bool,
+    /// The beginning of the current frame, with its length.
+    head: Vec<u8>,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    ReadHead,
+    /// Passes on the head from the position `from`, and then `rest` further bytes.
+    Pass {
+        from: usize,
+        rest: u64,
+    },
+    Skip {
+        rest: u64,
+    },
+}
+
+impl<R: AsyncRead + Unpin> Filter<R> {
+    pub(super) fn new(reader: R, gateway: Arc<PeerGateway>) -> Self {
+        Self { reader, gateway, has_found_gateway: false, head: Vec::new(), stage: Stage::ReadHead }
+    }
+
+    /// Returns the length that the head must have before the frame can be judged.
+    fn head_len(&self) -> usize {
+        let Some((length, message)) = self.head.split_first_chunk() else { return LENGTH };
+        let needed = if message.first() == Some(&key(CONTROL)) { HEAD_MAX } else { 1 };
+        LENGTH + at_most(needed, u64::from_be_bytes(*length))
+    }
+
+    /// Decides on the frame whose head is complete.
+    fn judge(&mut self) -> Stage {
+        let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
+        let rest = u64::from_be_bytes(*length) - message.len() as u64;
+        let Some(control) = content(CONTROL, message) else { return Stage::Pass { from: 0, rest } };
+        if [PING, PONG, READY].iter().any(|field| content(*field, control).is_some()) {
+            return Stage::Pass { from: 0, rest };
+        }
+        let Some((group, actor)) = content(JOIN, control).and_then(first_member) else { return Stage::Skip { rest } };
+        self.gateway.note_group(group);
+        if rest > 0 || self.has_found_gateway || group != self.gateway.name.as_bytes() {
+            return Stage::Skip { rest };
+        }
+        self.has_found_gateway = true;
+        self.head = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, actor))));
+        Stage::Pass { from: 0, rest }
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for Filter<R> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        loop {
+            this.stage = match this.stage {
+                Stage::ReadHead if this.head.len() == this.head_len() => this.judge(),
+                Stage::ReadHead => {
+                    let (mut buffer, missing) = ([0; HEAD_MAX], this.head_len() - this.head.len());
+                    let count = ready!(read(&mut this.reader, cx, &mut buffer[..missing]))?;
+                    this.head.extend_from_slice(&buffer[..count]);
+                    Stage::ReadHead
+                }
+                Stage::Pass { from, rest } if from < this.head.len() => {
+                    let end = this.head.len().min(from + out.remaining());
+                    out.put_slice(&this.head[from..end]);
+                    this.stage = Stage::Pass { from: end, rest };
+                    return Poll::Ready(Ok(()));
+                }
+                Stage::Pass { rest: 0, .. } | Stage::Skip { rest: 0 } => {
+                    this.head.clear();
+                    Stage::ReadHead
+                }
+                Stage::Pass { from, rest } => {
+                    let buffer = out.initialize_unfilled_to(at_most(out.remaining(), rest));
+                    let count = ready!(read(&mut this.reader, cx, buffer))?;
+                    out.advance(count);
+                    this.stage = Stage::Pass { from, rest: rest - count as u64 };
+                    return Poll::Ready(Ok(()));
+                }
+                Stage::Skip { rest } => {
+                    let mut buffer = [0; 4096];
+                    let len = at_most(buffer.len(), rest);
+                    Stage::Skip { rest: rest - ready!(read(&mut this.reader, cx, &mut buffer[..len]))? as u64 }
+                }
+            };
+        }
+    }
+}
+
+/// Reads at least one byte, and returns their number.
+fn read(reader: &mut (impl AsyncRead + Unpin), cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    let mut buffer = ReadBuf::new(buffer);
+    ready!(Pin::new(reader).poll_read(cx, &mut buffer))?;
+    Poll::Ready(Some(buffer.filled().len()).filter(|count| *count > 0).ok_or(ErrorKind::UnexpectedEof.into()))
+}
+
+fn at_most(len: usize, limit: u64) -> usize {
+    usize::try_from(limit).map_or(len, |limit| limit.min(len))
+}
+
+/// Returns the name of the group that a `PgJoin` is about, and its first actor.
+fn first_member(join: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (group, rest) = short_field(JOINED_GROUP, join)?;
+    Some((group, short_field(JOINED_ACTOR, rest)?.0))
+}
+
+/// Returns all that follows the key and the length of the first field, if that field has this number.
+fn content(number: u8, message: &[u8]) -> Option<&[u8]> {
+    let rest = message.strip_prefix(&[key(number)])?;
+    let last_of_length = rest.iter().position(|byte| *byte < 0x80)?;
+    Some(&rest[last_of_length + 1..])
+}
+
+/// Splits a field with this number and at most [`SHORT_MAX`] bytes off a message.
+fn short_field(number: u8, message: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (len, rest) = message.strip_prefix(&[key(number)])?.split_first()?;
+    rest.split_at_checked(usize::from(*len)).filter(|_| *len <= SHORT_MAX)
+}
+
+/// Encodes a field of less than 128 bytes.
+fn field(number: u8, content: &[u8]) -> Vec<u8> {
+    [&[key(number), content.len() as u8], content].concat()
+}
+
+fn frame(message: &[u8]) -> Vec<u8> {
+    [&(message.len() as u64).to_be_bytes(), message].concat()
+}
+
+/// Returns the first byte of a field that has a length: a message, a string or bytes.
+const fn key(number: u8) -> u8 {
+    number << 3 | 2
+}
+
+/// The field of `NetworkMessage` with a `ControlMessage`.
+const CONTROL: u8 = 3;
+
+// The fields of `ControlMessage`.
+const SPAWN: u8 = 1;
+const PING: u8 = 3;
+const PONG: u8 = 4;
+const JOIN: u8 = 5;
+const READY: u8 = 9;
+
+// The fields of `Spawn` and `PgJoin`.
+const SPAWNED_ACTOR: u8 = 1;
+const JOINED_GROUP: u8 = 1;
+const JOINED_ACTOR: u8 = 2;
+
+/// The size of the length of a frame, in bytes.
+const LENGTH: usize = 8;
+
+/// The part of a control message that is read, in bytes. The announcement of a gateway's group is shorter.
+const HEAD_MAX: usize = 256;
+
+/// The longest group name or actor that is read, in bytes. Wrapped in two more fields, its length still takes one byte.
+const SHORT_MAX: u8 = 120;
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{RngExt as _, SeedableRng as _};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    /// The actor with the id 7.
+    const ACTOR: &[u8] = &[0x08, 7];
+
+    fn join(group: &str) -> Vec<u8> {
+        let join = [field(JOINED_GROUP, group.as_bytes()), field(JOINED_ACTOR, ACTOR), field(3, b"scope")].concat();
+        frame(&field(CONTROL, &field(JOIN, &join)))
+    }
+
+    /// Returns what the filter passes on if the stream arrives in pieces of this size.
+    async fn filtered(stream: Vec<u8>, piece: usize, gateway: &Arc<PeerGateway>) -> Vec<u8> {
+        let (mut writer, reader) = tokio::io::duplex(piece);
+        tokio::spawn(async move { writer.write_all(&stream).await });
+        let mut passed = Vec::new();
+        let end = Filter::new(reader, gateway.clone()).read_to_end(&mut passed).await;
+        assert_eq!(end.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+        passed
+    }
+
+    #[tokio::test]
+    async fn only_the_gateway_is_announced_however_the_stream_is_cut() {
+        let (cast, ping) = (frame(&field(2, &[9; 100])), frame(&field(CONTROL, &field(PING, b"time"))));
+        let long_spawn = frame(&[&[key(CONTROL), 0x84, 0x40, key(SPAWN), 0x81, 0x40][..], &[1; 8193]].concat());
+        let spawn = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, ACTOR))));
+        let groups = ["workers", "g", "g/bundles", "g"].map(join).concat();
+        for piece in [1, 3, 8, 9, 5000] {
+            let gateway = Arc::new(PeerGateway::new("g".into()));
+            let stream = [&cast, &long_spawn, &groups, &ping, &frame(&[]), &cast].map(Vec::as_slice).concat();
+            let expected = [&cast, &spawn, &ping, &frame(&[]), &cast].map(Vec::as_slice).concat();
+            assert_eq!(filtered(stream, piece, &gateway).await, expected, "pieces of {piece}");
+            assert!(gateway.takes_bundles() && !gateway.takes_application());
+        }
+    }
+
+    #[tokio::test]
+    async fn no_damage_causes_a_panic() {
+        let mut rng = SmallRng::seed_from_u64(1);
+        for _ in 0..2000 {
+            let mut stream = [join("g"), join("g/bundles")].concat();
+            for _ in 0..rng.random_range(1..4) {
+                let index = rng.random_range(0..stream.len());
+                stream[index] = rng.random();
+            }
+            let passed = filtered(stream.clone(), 64, &Arc::new(PeerGateway::new("g".into()))).await;
+            assert!(passed.len() <= stream.len());
+        }
+    }
+}

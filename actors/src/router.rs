@@ -1,0 +1,251 @@
+//! The router: it carries the frames of sharded actors between endpoints, over the application class of the links.
+//!
+//! Nodes without the log have links only to the nodes that hold it, and a client only to the nodes that it was given.
+//! So a frame for a node without a link is relayed by a peer. A response takes the way of its request.
+//!
+//! # Invariants
+//!
+//! * A frame is delivered once or not at all. A request that the router knows it has not delivered is bounced.
+//! * The frames that wait for one link are bounded, and a frame crosses at most [`HOPS_MAX`] links.
+//! * Workers that have joined with a token can neither send nor relay frames.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use bytes::Bytes;
+use protocol::sharding::{Endpoint, Frame};
+use protocol::{NodeId, wire};
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::links::{Class, Credit, Links, Peer, Role, SendError};
+
+/// The router of one process. Clones share it.
+#[derive(Clone)]
+pub struct Router(Arc<Mutex<Tables>>);
+
+/// An open endpoint. It closes when this is dropped.
+pub struct Port {
+    router: Router,
+    address: Endpoint,
+}
+
+/// The frames and news for one endpoint. The windows of the links and of the senders limit their number. It ends when
+/// the links do.
+pub type Deliveries = mpsc::UnboundedReceiver<Delivery>;
+
+/// An item of [`Deliveries`].
+pub enum Delivery {
+    /// A frame from an endpoint, with the credit of the link over which it came.
+    Frame(Endpoint, Frame, Credit),
+    /// The link to a node has ended.
+    Disconnected(NodeId),
+}
+
+/// A frame on a link.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Packet {
+    from: Endpoint,
+    to: Endpoint,
+    /// The number of links that it has crossed before this one.
+    hops: u8,
+    /// True if a router has sent it in the name of `from`, because it could not reach that endpoint.
+    is_bounce: bool,
+    frame: Frame,
+}
+
+struct Tables {
+    node: NodeId,
+    links: Weak<dyn Links>,
+    /// `None` when the links have ended.
+    ports: Option<HashMap<u64, mpsc::UnboundedSender<Delivery>>>,
+    /// The packets that wait for credit, by peer.
+    queues: HashMap<NodeId, Queue>,
+    /// The peer that relays the frames for each node without a link.
+    relays: HashMap<NodeId, NodeId>,
+}
+
+#[derive(Default)]
+struct Queue {
+    packets: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+/// The reason why a link has not taken a packet.
+#[derive(PartialEq, Eq)]
+enum Unsent {
+    NoLink,
+    Full,
+}
+
+impl Router {
+    pub(crate) fn new(node: NodeId, links: &Arc<dyn Links>) -> Self {
+        let (queues, relays) = Default::default();
+        let tables = Tables { node, links: Arc::downgrade(links), ports: Some(HashMap::new()), queues, relays };
+        Self(Arc::new(Mutex::new(tables)))
+    }
+
+    /// Opens the endpoint with this number.
+    #[must_use]
+    pub fn open(&self, port: u64) -> (Port, Deliveries) {
+        let (mut tables, (sender, deliveries)) = (self.lock(), mpsc::unbounded_channel());
+        if let Some(ports) = &mut tables.ports {
+            ports.insert(port, sender);
+        }
+        (Port { router: self.clone(), address: Endpoint { node: tables.node, port } }, deliveries)
+    }
+
+    /// Handles a message of the application class.
+    pub(crate) fn receive(&self, peer: Peer, body: &[u8], credit: Credit) {
+        match wire::decode::<Packet>(body, wire::MAX_MESSAGE) {
+            Ok(packet) if peer.role != Role::Worker => self.lock().receive(peer.node, packet, credit),
+            _ => metrics::counter!("tenure_messages_malformed_total").increment(1),
+        }
+    }
+
+    /// Sends the packets that wait for a link whose window has opened.
+    pub(crate) fn on_writable(&self, peer: NodeId) {
+        let tables = &mut *self.lock();
+        let (Some(links), Some(queue)) = (tables.links.upgrade(), tables.queues.get_mut(&peer)) else { return };
+        while let Some(packet) = queue.packets.front() {
+            if links.send(peer, Class::Application, packet.clone()) == Err(SendError::Busy) {
+                return;
+            }
+            queue.bytes -= packet.len();
+            queue.packets.pop_front();
+        }
+        tables.queues.remove(&peer);
+    }
+
+    /// Drops the packets that wait for a link that has ended, and tells the endpoints.
+    pub(crate) fn on_link_down(&self, peer: Peer) {
+        let mut tables = self.lock();
+        tables.queues.remove(&peer.node);
+        tables.relays.retain(|_, relay| *relay != peer.node);
+        for port in tables.ports.iter().flat_map(HashMap::values).filter(|_| peer.role.is_node()) {
+            let _ = port.send(Delivery::Disconnected(peer.node));
+        }
+    }
+
+    /// Ends the deliveries of all endpoints.
+    pub(crate) fn close(&self) {
+        self.lock().ports = None;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tables> {
+        self.0.lock().expect("no holder of the lock panics")
+    }
+}
+
+impl Port {
+    /// Sends a frame without waiting.
+    pub fn send(&self, to: Endpoint, frame: Frame) {
+        let packet = Packet { from: self.address, to, hops: 0, is_bounce: false, frame };
+        self.router.lock().route(packet, None, Credit::default());
+    }
+}
+
+impl Drop for Port {
+    fn drop(&mut self) {
+        if let Some(ports) = &mut self.router.lock().ports {
+            ports.remove(&self.address.port);
+        }
+    }
+}
+
+impl Tables {
+    fn receive(&mut self, peer: NodeId, mut packet: Packet, credit: Credit) {
+        let origin = packet.from.node;
+        if origin != peer && packet.is_bounce {
+            // This relay cannot reach the node, so the next frame tries another one.
+            if let Some(next) = self.peers_after(Some(peer)).first() {
+                self.set_relay(origin, *next);
+            }
+        } else if origin != peer && matches!(packet.frame, Frame::Request(_)) {
+            self.set_relay(origin, peer);
+        }
+        packet.hops = packet.hops.saturating_add(1);
+        self.route(packet, Some(peer), credit);
+    }
+
+    fn route(&mut self, packet: Packet, came_from: Option<NodeId>, credit: Credit) {
+        if packet.to.node != self.node {
+            if packet.hops < HOPS_MAX && self.forward(&packet, came_from) {
+                return;
+            }
+        } else if let Some(port) = self.ports.as_ref().and_then(|ports| ports.get(&packet.to.port)) {
+            // An endpoint that is closing has no use for the frame. Its sender will ask.
+            let _ = port.send(Delivery::Frame(packet.from, packet.frame, credit));
+            return;
+        }
+        if let Some(frame) = packet.frame.bounce() {
+            let bounce = Packet { from: packet.to, to: packet.from, hops: 0, is_bounce: true, frame };
+            self.route(bounce, None, Credit::default());
+        }
+    }
+
+    /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
+    fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
+        let Ok(bytes) = wire::encode(packet, wire::MAX_MESSAGE).map(Bytes::from) else { return false };
+        // A request can be sent again, but a response cannot.
+        let limit = if matches!(packet.frame, Frame::Request(_)) { REQUEST_QUEUE } else { RESPONSE_QUEUE };
+        let node = packet.to.node;
+        let known_relay = self.relays.get(&node).copied().filter(|relay| Some(*relay) != came_from);
+        for peer in [node].into_iter().chain(known_relay) {
+            match self.put(peer, &bytes, limit) {
+                Err(Unsent::NoLink) => {}
+                put => return put.is_ok(),
+            }
+        }
+        let mut others = self.peers_after(known_relay).into_iter().filter(|peer| Some(*peer) != came_from);
+        let Some(relay) = others.find(|peer| self.put(*peer, &bytes, limit).is_ok()) else { return false };
+        self.set_relay(node, relay);
+        true
+    }
+
+    fn put(&mut self, peer: NodeId, packet: &Bytes, limit: usize) -> Result<(), Unsent> {
+        if !self.queues.contains_key(&peer) {
+            match self.links.upgrade().ok_or(Unsent::NoLink)?.send(peer, Class::Application, packet.clone()) {
+                Err(SendError::Busy) => {}
+                sent => return sent.map_err(|_| Unsent::NoLink),
+            }
+        }
+        let queue = self.queues.entry(peer).or_default();
+        if queue.bytes >= limit {
+            return Err(Unsent::Full);
+        }
+        queue.bytes += packet.len();
+        queue.packets.push_back(packet.clone());
+        Ok(())
+    }
+
+    /// Returns the peers that may relay, in a circle that begins after `last`, or else at a place of this node's own.
+    fn peers_after(&self, last: Option<NodeId>) -> Vec<NodeId> {
+        let peers = self.links.upgrade().map(|links| links.peers()).unwrap_or_default();
+        let mut peers = Vec::from_iter(peers.iter().filter(|peer| peer.role == Role::Node).map(|peer| peer.node));
+        peers.sort_unstable();
+        let first = peers.partition_point(|peer| *peer <= last.unwrap_or(self.node));
+        peers.rotate_left(first);
+        peers
+    }
+
+    fn set_relay(&mut self, node: NodeId, relay: NodeId) {
+        if self.relays.len() >= RELAYS_MAX {
+            self.relays.clear();
+        }
+        self.relays.insert(node, relay);
+    }
+}
+
+/// The most links that a frame crosses: from a client to its node, to a voter, and to a host without the log.
+const HOPS_MAX: u8 = 3;
+
+/// The size of a link's queue from which on it takes no more requests, and no more responses, in bytes.
+const REQUEST_QUEUE: usize = 8 << 20;
+const RESPONSE_QUEUE: usize = 64 << 20;
+
+/// The most nodes and clients whose relays are remembered. Clients come and go without notice.
+const RELAYS_MAX: usize = 65_536;
+
+#[cfg(test)]
+mod tests;

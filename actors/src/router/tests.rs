@@ -1,0 +1,98 @@
+//! Routers over links in memory.
+
+use protocol::Fence;
+use protocol::sharding::{Batch, Message, Request, Response};
+
+use super::*;
+use crate::links::memory::Hub;
+use crate::links::tests::{identity, up};
+use crate::links::{Identity, LinkEvent, Target};
+
+struct Process {
+    router: Router,
+    _links: Arc<dyn Links>,
+}
+
+/// Starts processes with the ids 1, 2 and so on. Each has a link only to its neighbours in the list.
+async fn chain<const N: usize>(roles: [Role; N]) -> [Process; N] {
+    let (hub, mut processes, mut targets) = (Hub::new(), Vec::new(), Vec::new());
+    for (node, role) in (1..).zip(roles) {
+        let (links, mut inbox) = hub.join(Identity { role, ..identity(node) }, None);
+        let links: Arc<dyn Links> = Arc::new(links);
+        links.set_targets(std::mem::replace(&mut targets, vec![Target { addr: links.address(), node: None }]));
+        if node > 1 {
+            up(&mut inbox).await;
+        }
+        let router = Router::new(NodeId(node), &links);
+        processes.push(Process { router: router.clone(), _links: links });
+        tokio::spawn(async move {
+            while let Some((event, credit)) = inbox.take().await {
+                match event {
+                    LinkEvent::Message { peer, body, .. } => router.receive(peer, &body, credit),
+                    LinkEvent::Writable { node, .. } => router.on_writable(node),
+                    _ => {}
+                }
+            }
+        });
+    }
+    processes.try_into().ok().expect("each role has a process")
+}
+
+fn request(id: u64, len: usize) -> Frame {
+    let messages = vec![Message { id: 0, is_call: false, body: vec![0; len].into() }];
+    Frame::Request(Request::Deliver(Batch { id, fence: Fence(1), version: 0, key: "key".into(), messages }))
+}
+
+async fn next(deliveries: &mut Deliveries) -> (Endpoint, Frame) {
+    match deliveries.recv().await {
+        Some(Delivery::Frame(from, frame, _)) => (from, frame),
+        _ => panic!("no frame"),
+    }
+}
+
+#[tokio::test]
+async fn a_client_reaches_a_host_through_two_relays_and_gets_its_response() {
+    let [host, _voter, _member, client] = chain([Role::Node, Role::Node, Role::Node, Role::Client]).await;
+    let ((host, mut requests), (client, mut responses)) = (host.router.open(1), client.router.open(2));
+    // Together they exceed the window of a link.
+    (1..=20).for_each(|id| client.send(host.address, request(id, 100_000)));
+    for id in 1..=20 {
+        assert!(next(&mut requests).await == (client.address, request(id, 100_000)));
+    }
+    let handled = Frame::Responses(vec![Response::Handled(1)]);
+    host.send(client.address, handled.clone());
+    assert_eq!(next(&mut responses).await, (host.address, handled));
+}
+
+#[tokio::test]
+async fn a_request_that_cannot_be_delivered_is_bounced() {
+    let [_host, _voter, sender] = chain([Role::Node; 3]).await;
+    let (sender, mut responses) = sender.router.open(1);
+    for node in [1, 3, 9].map(NodeId) {
+        let absent = Endpoint { node, port: 7 };
+        sender.send(absent, request(5, 0));
+        assert_eq!(next(&mut responses).await, (absent, Frame::Responses(vec![Response::Retry(5)])));
+    }
+}
+
+#[tokio::test]
+async fn the_queue_of_a_link_whose_peer_reads_nothing_is_bounded() {
+    let [host, sender] = chain([Role::Node; 2]).await;
+    let ((host, _unread), (sender, mut responses)) = (host.router.open(1), sender.router.open(2));
+    (1..=20).for_each(|id| sender.send(host.address, request(id, 1 << 20)));
+    assert_eq!(next(&mut responses).await.1, Frame::Responses(vec![Response::Retry(10)]));
+}
+
+#[tokio::test]
+async fn a_worker_with_a_join_token_reaches_no_actor() {
+    let [host] = chain([Role::Node]).await;
+    let (port, mut requests) = host.router.open(1);
+    let from = Endpoint { node: NodeId(2), port: 1 };
+    for (id, role) in [(1, Role::Worker), (2, Role::Client)] {
+        let addr = ([127, 0, 0, 1], 1).into();
+        let peer = Peer { node: from.node, incarnation: protocol::Incarnation(1), role, generation: 1, addr };
+        let packet = Packet { from, to: port.address, hops: 0, is_bounce: false, frame: request(id, 0) };
+        host.router.receive(peer, &wire::encode(&packet, 1000).unwrap(), Credit::default());
+    }
+    assert_eq!(next(&mut requests).await.1, request(2, 0));
+}
