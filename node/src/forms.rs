@@ -36,6 +36,7 @@ fn forms_never_change() {
         unheard_voters,
         sole_outputs: Some(70_000),
         store: Some(StoreFault::Away),
+        link: Some(actors::links::FailingLink { node: NodeId(10), fault: actors::links::LinkFault::Stalled }),
     };
     for (tag, value) in alarms.tags() {
         forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());

@@ -65,7 +65,7 @@ impl Seen {
         }
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
         findings.extend(quota.iter().flat_map(judge_quota));
-        findings.extend(problems.into_iter().filter_map(judge_store));
+        findings.extend(problems.into_iter().filter_map(judge_problem));
         findings.extend(judge_election(&answers));
         findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
         let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
@@ -243,10 +243,15 @@ fn judge_quota(quota: &Quota) -> Vec<Finding> {
     ]
 }
 
-/// Returns the finding for a problem of a store. It is no fault, because outputs then stay on the nodes.
-fn judge_store(problem: ClusterProblem) -> Option<Finding> {
+/// Returns the finding for a problem of a store or a link. These are no faults, because the cluster may work around them.
+fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
     let ClusterProblem { code, message, hint, .. } = problem;
-    (code == ProblemCode::Store).then(|| Finding::new(Level::Warning, "store", "outputs", message).remedy(hint))
+    let (check, subject) = match code {
+        ProblemCode::Store => ("store", "outputs"),
+        ProblemCode::FailingLink => ("links", "between nodes"),
+        _ => return None,
+    };
+    Some(Finding::new(Level::Warning, check, subject, message).remedy(hint))
 }
 
 /// Judges the time since the last election, if the nodes tell it. The first election of a cluster does not count.

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::Traces;
+use actors::links::{FailingLink, LinkFault};
 use actors::store::spare::{self, Shortage};
 use membership::Membership;
 use protocol::{Incarnation, NodeId};
@@ -34,6 +36,8 @@ pub(crate) struct Alarms {
     pub(crate) sole_outputs: Option<u32>,
     /// The reason why this node cannot use its store.
     pub(crate) store: Option<StoreFault>,
+    /// A link of this node that keeps failing.
+    pub(crate) link: Option<FailingLink>,
 }
 
 impl Alarms {
@@ -50,6 +54,7 @@ impl Alarms {
             unheard_voters,
             sole_outputs: tags.get(SOLE).and_then(|count| count.parse().ok()),
             store: tags.get(STORE).and_then(|fault| StoreFault::parse(fault)),
+            link: tags.get(LINK).and_then(|link| parse_link(link)),
         }
     }
 
@@ -65,14 +70,30 @@ impl Alarms {
             Vec::from_iter(self.unheard_voters.iter().map(|(node, Incarnation(number))| format!("{node}.{number}")));
         let unheard = (!voters.is_empty()).then(|| (UNHEARD.to_owned(), voters.join(",")));
         let store = self.store.map(|fault| (STORE.to_owned(), fault.as_str().to_owned()));
+        let link = self.link.map(|FailingLink { node, fault }| (LINK.to_owned(), format!("{node}.{}", fault.as_str())));
         let numbers = all.into_iter().filter_map(|(tag, number)| Some((tag.to_owned(), number?.to_string())));
-        numbers.chain(unheard).chain(store)
+        numbers.chain(unheard).chain(store).chain(link)
     }
 }
 
 fn parse_process(text: &str) -> Option<Process> {
     let (node, incarnation) = text.split_once('.')?;
     Some((NodeId(u64::from_str_radix(node, 16).ok()?), Incarnation(incarnation.parse().ok()?)))
+}
+
+fn parse_link(text: &str) -> Option<FailingLink> {
+    let (node, word) = text.split_once('.')?;
+    let fault = LinkFault::ALL.into_iter().find(|fault| fault.as_str() == word)?;
+    Some(FailingLink { node: NodeId(u64::from_str_radix(node, 16).ok()?), fault })
+}
+
+/// Checks the links at intervals, as long as the node runs.
+pub(crate) async fn watch_links(traces: Traces, alarms: watch::Sender<Alarms>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let found = traces.failing_link();
+        alarms.send_if_modified(|known| std::mem::replace(&mut known.link, found) != found);
+    }
 }
 
 /// Checks the data folder and the certificate at intervals, as long as the node runs.
@@ -152,6 +173,7 @@ const DOWN: &str = "down";
 const UNHEARD: &str = "unheard";
 const SOLE: &str = "sole";
 const STORE: &str = "store";
+const LINK: &str = "link";
 
 /// The pause between two checks.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
@@ -179,6 +201,14 @@ mod tests {
         let days_at = |now: u64| days_until_refusal(now, |at| !valid.contains(&at));
         assert_eq!([86 * day - 1, 86 * day, 100 * day - 1].map(days_at), [None, Some(14), Some(1)]);
         assert_eq!([0, 100 * day].map(days_at), [Some(0); 2]);
+    }
+
+    #[test]
+    fn a_failing_link_travels_as_a_tag() {
+        for fault in LinkFault::ALL {
+            let alarms = Alarms { link: Some(FailingLink { node: NodeId(0xbeef), fault }), ..Alarms::default() };
+            assert_eq!(Alarms::of(&alarms.clone().tags().collect()), alarms);
+        }
     }
 
     #[test]

@@ -252,6 +252,8 @@ impl Node {
         let parts =
             Parts { outputs: plan.outputs, logs: task_logs.clone(), store: plan.store, history, peers, mastership };
         let files = Files::start(parts, plan.history.keep, &file_thread);
+        service_thread
+            .spawn("the checks of the links", alarms::watch_links(node_runtime.traces(), alarm_sender.clone()));
         file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
         files_of_handlers.set(Arc::downgrade(&files)).expect("a node starts once");
         let local = Local::of(&node_runtime).watched(&node_runtime).reading(&files);

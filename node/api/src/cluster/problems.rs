@@ -133,5 +133,7 @@ words! {
         OneCopy = "one-copy",
         /// A node cannot use its store for outputs. The subject is the node.
         Store = "store",
+        /// The link between two running nodes fails again and again. The subject is the node that reports it.
+        FailingLink = "failing-link",
     }
 }

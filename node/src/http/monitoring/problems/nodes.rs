@@ -87,6 +87,7 @@ pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
             alarms.certificate_days.map(|days| certificate(&name, days)),
             alarms.sole_outputs.filter(|_| has_others).map(|count| one_copy(&name, count)),
             alarms.store.map(|fault| store(&name, fault)),
+            alarms.link.map(|link| failing_link(&name, &node.name_of(link.node), link.fault)),
         ];
         found.into_iter().flatten().for_each(|problem| report.add(problem));
     }
@@ -113,6 +114,12 @@ fn one_copy(name: &str, count: u32) -> ClusterProblem {
     let hint = "a copy needs another voter with free space, and above 16 MiB `tenure node --store`; `tenure job attach \
          --results` saves outputs; if the node is down, start it or remove it";
     warning(ProblemCode::OneCopy, name, message, hint)
+}
+
+fn failing_link(name: &str, peer: &str, fault: actors::links::LinkFault) -> ClusterProblem {
+    let message = format!("the link from {} to {} keeps failing: {fault}", name.escape_debug(), peer.escape_debug());
+    let hint = "read the logs of both nodes, and check the firewalls, proxies and MTU between them";
+    warning(ProblemCode::FailingLink, name, message, hint)
 }
 
 fn store(name: &str, fault: StoreFault) -> ClusterProblem {
