@@ -8,8 +8,10 @@ use std::time::Duration;
 use actors::KeptSession;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _};
-use protocol::client::Work;
-use protocol::state::{Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSession, Query, RightId, RightKind};
+use protocol::client::{Validity, Work};
+use protocol::state::{
+    Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSession, Operation, Query, RightId, RightKind, RightOperation,
+};
 use protocol::{ClaimId, Fence, SessionId};
 use sdk::client::Backend;
 use sdk::coordination::OnceError;
@@ -405,4 +407,48 @@ async fn claims_that_nobody_answers_leave_room_for_other_calls() {
         (silent.asked.load(Ordering::SeqCst), entered.iter().filter(|entered| is_maybe(entered)).count());
     assert!(asked < 512, "fewer than one session has places for");
     assert!((asked..1_000).contains(&maybe), "{maybe} claims may stand, {asked} were asked for");
+}
+
+/// A cluster that grants each claim. The first session expires by the client's clock while its claim waits.
+#[derive(Default)]
+struct Outage {
+    sessions: std::sync::Mutex<Vec<tokio::sync::watch::Sender<Validity>>>,
+}
+
+impl Backend for Outage {
+    fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        let Work::Write(Operation::Right(RightOperation::Claim(claim))) = work else {
+            return std::future::pending().boxed();
+        };
+        self.sessions.lock().unwrap()[0].send_replace(Validity::Ended(crate::Lost::Silence));
+        let claimed = Claimed { claim: ClaimId(1), fence: Some(Fence(claim.session.0)) };
+        std::future::ready(Ok(Answer::Claimed(claimed))).boxed()
+    }
+
+    fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        let (clock, mut sessions) = (actors::Clock::default(), self.sessions.lock().unwrap());
+        let (sender, validity) = tokio::sync::watch::channel(Validity::Until(clock.now() + LONG));
+        sessions.push(sender);
+        std::future::ready(Ok(KeptSession { id: SessionId(sessions.len() as u64), validity, clock })).boxed()
+    }
+
+    fn end(&self, _: SessionId) {}
+
+    fn host(&self) -> Option<Host> {
+        None
+    }
+}
+
+#[tokio::test]
+async fn a_grant_for_a_session_that_has_expired_meanwhile_is_never_returned() {
+    let client = || Client::new(Arc::new(Outage::default()), Profile::DEV);
+    let guard = client().lock("a").wait_long().await.unwrap();
+    assert!(guard.valid_for().is_some() && guard.fence() == Fence(2), "it is claimed again under a new session");
+    let leadership = client().election("a").campaign("me").await.unwrap();
+    assert!(leadership.valid_for().is_some());
+
+    let client = client();
+    let session = client.session(LONG).await.unwrap();
+    let expired = client.lock("a").session(&session).wait_long().await.map(drop);
+    assert_eq!(expired, Err(Error::SessionExpired { maybe_applied: false }));
 }

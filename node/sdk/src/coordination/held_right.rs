@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::Revision;
 use protocol::client::Validity;
-use protocol::state::{Grant, Mode, RightId};
+use protocol::state::{Grant, Mode, RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{ClaimHandle, ClaimRequest, WaitLimit};
@@ -102,6 +102,10 @@ impl std::fmt::Debug for HeldRight {
 ///
 /// By default, the claim belongs to a session that all claims of this client share. That session is renewed as long as
 /// the client exists. Use [`Acquire::session`] to select another session.
+///
+/// A guard is valid when it is returned. If the shared session expires during the wait, for example in an outage, the
+/// claim is made again under a new session, at the end of the line. With a session of your own, and at a barrier, the
+/// wait ends with [`Error::SessionExpired`] instead.
 #[must_use = "nothing is claimed until this is awaited"]
 pub struct Acquire<G> {
     client: Client,
@@ -181,35 +185,69 @@ impl<G: 'static> IntoFuture for Acquire<G> {
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, right, mode, value, timeout, session, make } = self;
         async move {
-            let began = Instant::now();
-            let take = async |session: &Session| {
-                let timeout = timeout.after(began.elapsed());
-                let request =
-                    ClaimRequest { right: right.clone(), session: session.id(), mode, value: value.clone(), timeout };
-                ClaimHandle::take(&client, request).await
-            };
-            let share =
-                async || client.shared_session(timeout.after(began.elapsed()).at_most(client.call_timeout())).await;
-            let (session, taken) = match session {
-                Some(session) => (session.clone(), take(&session).await),
-                None => {
-                    let shared = share().await?;
-                    match take(&shared).await {
-                        // Another client has ended the shared session, and this client did not know it yet. Nothing was
-                        // claimed.
-                        Err(Error::NoSession(_)) => {
-                            client.forget_shared(shared.id()).await;
-                            let next = share().await?;
-                            (next.clone(), take(&next).await)
-                        }
-                        taken => (shared, taken),
-                    }
-                }
-            };
-            let (claim, grant) = taken?;
-            let watched = session.watch(claim.id());
-            Ok(make(HeldRight { claim, grant, session, watched }))
+            let request = Request { client, right, mode, value, timeout, began: Instant::now() };
+            match session {
+                Some(session) => request.take(session).await,
+                None => request.take_with_shared_session().await,
+            }
+            .map(make)
         }
         .boxed()
     }
 }
+
+/// An [`Acquire`] that is being awaited.
+struct Request {
+    client: Client,
+    right: RightId,
+    mode: Mode,
+    value: Bytes,
+    timeout: WaitLimit,
+    began: Instant,
+}
+
+impl Request {
+    /// Claims the right and waits for the grant. The result is valid when it is returned.
+    async fn take(&self, session: Session) -> Result<HeldRight, Error> {
+        let (right, value, timeout) = (self.right.clone(), self.value.clone(), self.time_left());
+        let request = ClaimRequest { right, session: session.id(), mode: self.mode, value, timeout };
+        // After an outage, the cluster may still grant a claim whose session has long expired by our clock.
+        match (ClaimHandle::take(&self.client, request).await, session.step(false)) {
+            (Ok((claim, grant)), Ok(_)) => Ok(HeldRight { watched: session.watch(claim.id()), claim, grant, session }),
+            (Ok(_), Err(_)) | (Err(Error::NotHeld { .. }), Err(Lost::Silence)) => {
+                // Dropping the claim withdraws it, but a barrier may have counted it.
+                Err(Error::SessionExpired { maybe_applied: self.right.kind == RightKind::Barrier })
+            }
+            (Err(why), _) => Err(why),
+        }
+    }
+
+    /// Does the same under the client's shared session, and begins again under a new one if that has ended.
+    async fn take_with_shared_session(&self) -> Result<HeldRight, Error> {
+        let (mut has_waited, mut was_ended) = (false, false);
+        loop {
+            let session = match self.client.shared_session(self.time_left().at_most(self.client.call_timeout())).await {
+                Err(Error::NoQuorum { .. }) if has_waited && self.timeout == WaitLimit::Endless => {
+                    tokio::time::sleep(PAUSE).await;
+                    continue;
+                }
+                session => session?,
+            };
+            let id = session.id();
+            match self.take(session).await {
+                Err(Error::SessionExpired { maybe_applied: false }) => has_waited = true,
+                // Another client has ended the shared session, and this client did not know it yet. Nothing was claimed.
+                Err(Error::NoSession(_)) if !was_ended => was_ended = true,
+                taken => return taken,
+            }
+            self.client.forget_shared(id).await;
+        }
+    }
+
+    fn time_left(&self) -> WaitLimit {
+        self.timeout.after(self.began.elapsed())
+    }
+}
+
+/// The pause before a waiter asks for a new session again.
+const PAUSE: Duration = Duration::from_millis(100);

@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::shard::{Shard, Signals};
 use crate::client::{Client, until_answered};
+use crate::coordination::Guard as _;
 use crate::coordination::session::{Lost, Session};
 use crate::error::Error;
 
@@ -64,7 +65,8 @@ impl ShardMembership {
             if let Some(why) = self.news.end.get() {
                 return Err(*why);
             }
-            if let Some((_, shard)) = self.news.granted().pop_first() {
+            // After a pause of this process, the task may not have noticed yet that the session has expired.
+            if let Some((_, shard)) = self.news.granted().pop_first().filter(|(_, shard)| shard.valid_for().is_some()) {
                 return Ok(shard);
             }
             self.news.changed.notified().await;
