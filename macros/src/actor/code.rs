@@ -201,7 +201,7 @@ impl Method {
         } else {
             quote_spanned! { at(returned.span()) => ::core::result::Result<#returned, ::tenure::actor::ActorError> }
         };
-        quote_spanned! { at(returned.span()) => <#result as __tenure::MethodResult> }
+        quote_spanned! { at(returned.span()) => <#result as __tenure::MethodResult<{ __tenure::Returned::<#result>::IS_ANYHOW }>> }
     }
 
     fn can_fail(&self) -> bool {

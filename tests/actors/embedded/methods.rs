@@ -41,6 +41,10 @@ impl Stock {
         Ok(turn.client().to::<Self>(item).add(1, None).await?)
     }
 
+    pub fn parse(&self, text: String) -> anyhow::Result<u32> {
+        anyhow::Context::context(text.parse(), "the count is unreadable")
+    }
+
     pub fn tries(&self) -> u32 {
         self.tries.swap(0, Ordering::SeqCst)
     }
@@ -172,6 +176,19 @@ fn a_call_that_would_wait_for_its_own_turn_is_refused() {
             let error = tea.supply("tea".into()).await.unwrap_err();
             assert!(error.to_string().contains("calls itself"), "{error}");
             assert_eq!(tea.add(0, None).await, Ok(0));
+        },
+    );
+}
+
+#[test]
+fn a_method_may_return_an_error_of_anyhow() {
+    with_cluster(
+        |nodes| nodes.actor(Stock::default()),
+        async |cluster| {
+            let stock = cluster.client(0).timeout(LONG).to::<Stock>("tea");
+            assert_eq!(stock.parse("7".into()).await, Ok(7));
+            let why: Error = stock.parse("seven".into()).await.unwrap_err();
+            assert_eq!(why.to_string(), "the count is unreadable: invalid digit found in string");
         },
     );
 }

@@ -22,7 +22,10 @@ use crate::error::Error;
 pub type Reply = Box<RawValue>;
 
 /// The result of a method.
-pub trait MethodResult {
+///
+/// Coherence does not let `anyhow::Error` be a [`MethodFailure`], because it might become a rejection. So the macro
+/// selects the implementation with [`Returned::IS_ANYHOW`].
+pub trait MethodResult<const IS_ANYHOW: bool> {
     /// The reply.
     type Value: DeserializeOwned;
     /// The error that a caller gets.
@@ -32,7 +35,7 @@ pub trait MethodResult {
     fn into_reply(self) -> Result<Reply, ActorError>;
 }
 
-impl<T: Serialize + DeserializeOwned, E: MethodFailure> MethodResult for Result<T, E> {
+impl<T: Serialize + DeserializeOwned, E: MethodFailure> MethodResult<false> for Result<T, E> {
     type Value = T;
     type Error = E::AtCaller;
 
@@ -42,11 +45,20 @@ impl<T: Serialize + DeserializeOwned, E: MethodFailure> MethodResult for Result<
     }
 }
 
+impl<T: Serialize + DeserializeOwned> MethodResult<true> for anyhow::Result<T> {
+    type Value = T;
+    type Error = Error;
+
+    fn into_reply(self) -> Result<Reply, ActorError> {
+        MethodResult::<false>::into_reply(self.map_err(ActorError::from))
+    }
+}
+
 /// The error of a method.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of an actor's method",
     note = "a rejection needs `Serialize`, `Deserialize` and `Display`",
-    note = "for other errors, return `ActorError`, and convert with `?` or `.map_err(ActorError::other)?`"
+    note = "for other errors, return `ActorError` or `anyhow::Error`, and convert with `?` or `.map_err(ActorError::other)?`"
 )]
 pub trait MethodFailure {
     /// The error that a caller gets.
@@ -89,10 +101,17 @@ impl<T, E> Returned<Result<T, E>> {
     pub const IS_PLAIN: bool = false;
 }
 
+impl<T> Returned<anyhow::Result<T>> {
+    /// The error is that of `anyhow`.
+    pub const IS_ANYHOW: bool = true;
+}
+
 /// The other half of [`Returned`].
 pub trait Plain {
     /// True for all other types.
     const IS_PLAIN: bool = true;
+    /// The type has no error of `anyhow`.
+    const IS_ANYHOW: bool = false;
 }
 
 impl<T> Plain for Returned<T> {}
