@@ -80,7 +80,8 @@
 //!
 //! A [durable actor](actor::DurableActor) has a key, a mailbox and a state that the cluster stores. Define it with
 //! [`#[actor]`](macro@actor), host it with [`Builder::actor`], and call it with [`Client::to`]. A *singleton* is a ractor
-//! actor that runs on one node of the cluster at a time: see `Builder::singleton` and `Client::singleton`.
+//! actor that runs on one node of the cluster at a time: see `Builder::singleton` and `Client::singleton`. *Sharded actors*
+//! are ractor actors that run once for each key: see `Builder::sharded` and `Client::sharded`.
 //!
 //! ## Operate a cluster
 //!
@@ -100,7 +101,8 @@
 //! | feature | default | effect |
 //! |---|---|---|
 //! | `cli` | on | builds the `tenure` command, which an application does not need |
-//! | `ractor-0-16` | on | adds singletons, whose API uses types from that version of ractor |
+//! | `ractor-0-16` | on | adds singletons and sharded actors, whose API uses types from that version of ractor |
+//! | `async-trait` | off | is needed if the application switches on ractor's feature of that name |
 //! | `otel` | off | makes one OpenTelemetry trace of each task, from submission to result: see `Builder::traces` |
 //! | `s3` | off | lets [`Builder::store`] name an S3 bucket |
 //!
@@ -307,6 +309,8 @@ pub mod actor {
         ActorError, ActorKind, ActorMethods, Address, Call, CallError, DurableActor, MethodCall, MethodError, Pending,
         Turn,
     };
+    #[cfg(feature = "ractor-0-16")]
+    pub use sdk::actors::{plain::ActorCx, sharded::Sharded, sharded::ShardedActors, singleton::Singleton};
 }
 
 /// The types that most programs need.
@@ -371,6 +375,11 @@ mod guides {
     #[cfg(feature = "ractor-0-16")]
     #[doc = include_str!("../../docs/guide/actors/singletons.md")]
     struct Singletons;
+    #[cfg(feature = "ractor-0-16")]
+    #[doc = include_str!("../../docs/guide/actors/sharded.md")]
+    struct ShardedActors;
+    #[doc = include_str!("../../docs/guide/actors/choosing.md")]
+    struct Choosing;
     #[doc = include_str!("../../docs/guide/tasks/steps.md")]
     struct Steps;
     #[doc = include_str!("../../docs/guide/tasks/effects.md")]

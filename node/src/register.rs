@@ -2,7 +2,7 @@
 
 use sdk::actors::DurableActor;
 #[cfg(feature = "ractor-0-16")]
-use sdk::actors::singleton;
+use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
 use sdk::handler::task::{RawHandler, TaskHandler};
 
 use crate::node::builder::Builder;
@@ -41,10 +41,28 @@ pub trait Register: sealed::Sealed {
     /// Offers to run a ractor actor that exists once in the cluster. See [`Builder::singleton`].
     #[cfg(feature = "ractor-0-16")]
     #[must_use]
-    fn singleton<A: singleton::ractor::Actor>(
+    fn singleton<A: ractor::Actor>(
         self,
         name: &str,
         make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self;
+
+    /// Offers to run a singleton that gets a context. See [`Builder::singleton_with`].
+    #[cfg(feature = "ractor-0-16")]
+    #[must_use]
+    fn singleton_with<A: ractor::Actor>(
+        self,
+        singleton: impl Into<singleton::Singleton>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self;
+
+    /// Hosts sharded actors of this kind. See [`Builder::sharded`].
+    #[cfg(feature = "ractor-0-16")]
+    #[must_use]
+    fn sharded<A: ractor::Actor>(
+        self,
+        kind: impl Into<sharded::Sharded>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self;
 
     /// Sets the number of attempts that a node runs concurrently. See [`Builder::slots`].
@@ -83,12 +101,30 @@ macro_rules! delegate {
             }
 
             #[cfg(feature = "ractor-0-16")]
-            fn singleton<A: singleton::ractor::Actor>(
+            fn singleton<A: ractor::Actor>(
                 self,
                 name: &str,
                 make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
             ) -> Self {
                 self.singleton(name, make)
+            }
+
+            #[cfg(feature = "ractor-0-16")]
+            fn singleton_with<A: ractor::Actor>(
+                self,
+                singleton: impl Into<singleton::Singleton>,
+                make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+            ) -> Self {
+                self.singleton_with(singleton, make)
+            }
+
+            #[cfg(feature = "ractor-0-16")]
+            fn sharded<A: ractor::Actor>(
+                self,
+                kind: impl Into<sharded::Sharded>,
+                make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+            ) -> Self {
+                self.sharded(kind, make)
             }
 
             fn slots(self, slots: u32) -> Self {

@@ -91,7 +91,11 @@ fn a_large_library_is_known_only_where_it_belongs() {
         assert_eq!(users, NONE, "{library} belongs to {owners:?}");
     }
     assert_eq!(lines_with(&["actors/src"], &["ractor_cluster"], &["/links/"]), NONE, "only the links know it");
-    assert_eq!(lines_with(&["node/sdk/src"], &["ractor::"], &["/singleton/"]), NONE, "only singletons know it");
+    assert_eq!(
+        lines_with(&["node/sdk/src"], &["ractor::"], &["/plain/", "/sharded/", "/singleton/"]),
+        NONE,
+        "only singletons and sharded actors know it"
+    );
     assert_eq!(lines_with(&["node"], &["object_store::"], &["/store/s3.rs"]), NONE, "only the bucket knows it");
     assert_eq!(lines_with(&["node/src"], &["mimalloc"], &[]), NONE, "only the binary chooses an allocator");
     assert_eq!(lines_with(&["node/src"], &["clap::"], &[]), NONE, "the library has no flags");

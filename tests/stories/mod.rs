@@ -3,6 +3,8 @@
 //! Other files test one guarantee at a time. A story tests all of them together, in the order in which a user needs
 //! them.
 
+#[cfg(feature = "ractor-0-16")]
+mod chat;
 mod ephemeral;
 mod examples;
 mod first_program;

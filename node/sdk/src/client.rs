@@ -70,7 +70,7 @@ use crate::handler::slot::Slot;
 /// | other coordination primitives | [`barrier`](Self::barrier), [`queue`](Self::queue), [`once`](Self::once) |
 /// | keys and counters | [`kv`](Self::kv), [`tree`](Self::tree), [`counter`](Self::counter) |
 /// | tasks | [`submit`](Self::submit), [`job`](Self::job), [`set_schedule`](Self::set_schedule), [`set_limit`](Self::set_limit), [`tasks`](Self::tasks) |
-/// | actors | [`to`](Self::to), [`actor`](Self::actor), [`actors`](Self::actors), `singleton`, `call_singleton` |
+/// | actors | [`to`](Self::to), [`actor`](Self::actor), [`actors`](Self::actors), `sharded`, `singleton`, `call_singleton` |
 /// | monitoring | [`status`](Self::status), [`events`](Self::events), [`nodes`](Self::nodes), [`sessions`](Self::sessions), [`rights`](Self::rights), [`explain`](Self::explain) |
 /// | administration | [`quota`](Self::quota), [`set_quota`](Self::set_quota), [`create_token`](Self::create_token), [`revoke_token`](Self::revoke_token), [`end_session`](Self::end_session) |
 #[derive(Clone)]
@@ -99,6 +99,8 @@ struct Memo {
     received: Received,
     #[cfg(feature = "ractor-0-16")]
     proxies: crate::actors::singleton::Proxies,
+    #[cfg(feature = "ractor-0-16")]
+    sharded: crate::actors::sharded::Kinds,
 }
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
@@ -114,6 +116,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The node in whose process this client runs, with its incarnation, if there is one.
     fn host(&self) -> Option<protocol::state::Host>;
+
+    /// Returns the way to sharded actors, if this transport has links.
+    fn router(&self) -> Option<actors::router::Router> {
+        None
+    }
 
     /// Returns the number of calls of this process that are in progress.
     fn calls(&self) -> usize {
@@ -342,6 +349,17 @@ impl Client {
     #[cfg(feature = "ractor-0-16")]
     pub(crate) fn proxies(&self) -> &crate::actors::singleton::Proxies {
         &self.memo.proxies
+    }
+
+    #[cfg(feature = "ractor-0-16")]
+    pub(crate) fn sharded_kinds(&self) -> &crate::actors::sharded::Kinds {
+        &self.memo.sharded
+    }
+
+    /// Returns a new client with the same transport. A task that holds it keeps nothing of this client alive.
+    #[cfg(feature = "ractor-0-16")]
+    pub(crate) fn detached(&self) -> Self {
+        Self::new(self.backend.clone(), self.profile)
     }
 
     pub(crate) fn shared(&self) -> &Mutex<Option<Session>> {

@@ -170,6 +170,12 @@ pub enum Error {
     /// The step or the signal conflicts with a stored one, or exceeds a limit.
     #[error("{0}")]
     Step(StepRefusal),
+    /// The message has not reached its sharded actor, because the actor was busy, moving or out of reach.
+    #[error("the actor was busy, moving or out of reach for {waited:.1?}, so the message was not sent")]
+    ActorUnavailable {
+        /// The time that the message waited.
+        waited: Duration,
+    },
 }
 
 /// The reason why a task finished without a result.
@@ -235,6 +241,7 @@ impl Error {
                 | Self::SessionExpired { .. }
                 | Self::Busy
                 | Self::MailboxFull
+                | Self::ActorUnavailable { .. }
                 | Self::Job(JobRefusal::Busy)
                 | Self::NoHost(_)
                 | Self::NoReply { .. }
@@ -347,7 +354,9 @@ impl From<Error> for Diagnostic {
             Error::Held { .. } => Code::Held,
             Error::NotHeld { .. } => Code::Fenced,
             Error::Settled => Code::Settled,
-            Error::Busy | Error::MailboxFull | Error::Job(JobRefusal::Busy) => Code::Busy,
+            Error::Busy | Error::MailboxFull | Error::ActorUnavailable { .. } | Error::Job(JobRefusal::Busy) => {
+                Code::Busy
+            }
             Error::Job(_) => Code::Conflict,
             Error::Step(refusal) => refusal.code(),
             Error::TooLarge { .. } => Code::TooLarge,

@@ -162,6 +162,10 @@ impl Backend for Outside {
         self.remote.ask_stored(holder, question).boxed()
     }
 
+    fn router(&self) -> Option<actors::router::Router> {
+        Some(self.remote.router())
+    }
+
     fn calls(&self) -> usize {
         self.remote.client().calls()
     }

@@ -24,6 +24,7 @@ use crate::files::{self, Files};
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {
     client: ClientHandle,
+    router: actors::router::Router,
     host: protocol::state::Host,
     probe: Probe,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
@@ -36,6 +37,7 @@ impl Local {
         let run = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
         Self {
             client: node_runtime.client(),
+            router: node_runtime.router(),
             host: run,
             probe: node_runtime.probe(),
             watch_client: None,
@@ -95,6 +97,10 @@ impl Backend for Local {
 
     fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
         files::ask_stored(self.files.clone(), holder, question).boxed()
+    }
+
+    fn router(&self) -> Option<actors::router::Router> {
+        Some(self.router.clone())
     }
 
     fn calls(&self) -> usize {

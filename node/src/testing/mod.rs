@@ -28,9 +28,9 @@ use protocol::state::{Resources, WorkerOffer};
 use protocol::{NodeId, Profile};
 use recorder::{Recorded, Recorder};
 use sdk::actors::host::{Hosted, Hosts};
-#[cfg(feature = "ractor-0-16")]
-use sdk::actors::singleton;
 use sdk::actors::{DurableActor, durable};
+#[cfg(feature = "ractor-0-16")]
+use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
 use sdk::client::Client;
 use sdk::error::{Error, StartError};
 use sdk::handler::gpus;
@@ -387,12 +387,34 @@ impl Builder {
 
     /// Offers to run this [singleton](crate::Builder::singleton) on every node.
     #[cfg(feature = "ractor-0-16")]
-    pub fn singleton<A: singleton::ractor::Actor>(
+    pub fn singleton<A: ractor::Actor>(
         mut self,
         name: &str,
         make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self {
-        self.hosted.push(singleton::hosted(name, make));
+        self.hosted.push(singleton::hosted(name.into(), move |cx| make(cx.fence())));
+        self
+    }
+
+    /// Offers to run this [singleton](crate::Builder::singleton_with) on every node.
+    #[cfg(feature = "ractor-0-16")]
+    pub fn singleton_with<A: ractor::Actor>(
+        mut self,
+        singleton: impl Into<singleton::Singleton>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(singleton::hosted(singleton.into(), make));
+        self
+    }
+
+    /// Hosts these [sharded actors](crate::Builder::sharded) on every node.
+    #[cfg(feature = "ractor-0-16")]
+    pub fn sharded<A: ractor::Actor>(
+        mut self,
+        kind: impl Into<sharded::Sharded>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(sharded::hosted(kind.into(), make));
         self
     }
 

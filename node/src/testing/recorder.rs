@@ -147,6 +147,10 @@ impl<B: Backend> Backend for Recorded<B> {
         self.inner.host()
     }
 
+    fn router(&self) -> Option<actors::router::Router> {
+        self.inner.router()
+    }
+
     fn calls(&self) -> usize {
         self.inner.calls()
     }

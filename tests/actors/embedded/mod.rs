@@ -1,10 +1,12 @@
-//! Shards, singletons and durable actors in a `TestCluster`, as an application uses them.
+//! Shards, singletons, sharded and durable actors in a `TestCluster`, as an application uses them.
 
 mod crowds;
 mod deployments;
 mod durable;
 mod hosts;
 mod methods;
+#[cfg(feature = "ractor-0-16")]
+mod sharded;
 mod shards;
 #[cfg(feature = "ractor-0-16")]
 mod singleton;

@@ -9,7 +9,7 @@ use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, Stu
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
 use sdk::client::ClientInternals as _;
-use tenure::actor::ActorFailure;
+use tenure::actor::{ActorFailure, Singleton};
 use tenure::prelude::*;
 
 use super::{LONG, hosts, index_of, until, with_cluster};
@@ -172,7 +172,7 @@ fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() 
             let large = client.call_singleton("scribe", Request::Large).await;
             assert!(matches!(large, Err(Error::Actor(ActorFailure::Refused(_)))), "{large:?}");
             assert!(large.unwrap_err().to_string().ends_with("has handled the call"));
-            let panic = ActorFailure::Failed("the singleton has failed: it panicked: on purpose".into());
+            let panic = ActorFailure::Failed("the actor has failed: it panicked: on purpose".into());
             assert_eq!(client.call_singleton("scribe", Request::Panic).await, Err(Error::Actor(panic)));
 
             let scribe = client.singleton::<Request>("scribe").await.unwrap();
@@ -203,7 +203,7 @@ fn a_singleton_works_while_the_note_of_its_start_is_pending() {
         |nodes| nodes.nodes(1),
         async |cluster| {
             let client = cluster.client(0).timeout(LONG);
-            let scribe = sdk::actors::singleton::hosted("scribe", |fence| (Scribe::default(), fence));
+            let scribe = sdk::actors::singleton::hosted("scribe".into(), |cx| (Scribe::default(), cx.fence()));
             let _hosts = hosts::host(&client, scribe, |work| {
                 let Work::Write(Operation::Actors(ActorOperation { action, .. })) = work else { return None };
                 matches!(action, ActorAction::NoteStart { .. }).then(|| future::pending().boxed())
@@ -211,4 +211,93 @@ fn a_singleton_works_while_the_note_of_its_start_is_pending() {
             client.call_singleton("scribe", Request::Fence).await.unwrap();
         },
     );
+}
+
+#[test]
+fn a_singleton_has_a_client_and_refuses_another_version() {
+    const SCRIBE: Singleton = Singleton::new("scribe").version(2);
+    let contexts = Arc::new(Mutex::new(Vec::new()));
+    let seen = contexts.clone();
+    let make = move |cx: tenure::actor::ActorCx| {
+        seen.lock().unwrap().push(cx.clone());
+        (Scribe::default(), cx.fence())
+    };
+    with_cluster(
+        |builder| builder.singleton_with(SCRIBE, make),
+        async |cluster| {
+            let client = cluster.client(0).timeout(LONG);
+            let scribe = client.singleton_with::<Request>(SCRIBE).await.unwrap();
+            let fence = Fence(call!(scribe, Request::Fence).unwrap());
+            let cx = contexts.lock().unwrap().pop().unwrap();
+            assert_eq!((cx.key(), cx.fence()), ("scribe", fence));
+            assert_eq!(cx.client().kv().get("absent").await, Ok(None));
+            let old = client.call_singleton("scribe", Request::Fence).await.unwrap_err();
+            assert!(old.to_string().contains("version 0, but the actor has version 2"), "{old}");
+        },
+    );
+}
+
+#[test]
+fn singletons_spread_over_the_nodes() {
+    let names = ["a", "b", "c", "d", "e", "f"];
+    let offer = |builder: tenure::testing::Builder, name| builder.singleton(name, |fence| (Scribe::default(), fence));
+    with_cluster(
+        |builder| names.into_iter().fold(builder, offer),
+        async |mut cluster| {
+            // The node that returns begins without any.
+            cluster.shutdown(1, LONG).await;
+            cluster.restart(1).await.unwrap();
+            let client = cluster.client(0).timeout(LONG);
+            until(async || {
+                let mut counts = [0; 3];
+                for name in names {
+                    let host = client.inspect_singleton(name).await.unwrap().host;
+                    host.into_iter().for_each(|(node, _)| counts[index_of(&node)] += 1);
+                }
+                counts == [2; 3]
+            })
+            .await;
+        },
+    );
+}
+
+/// An actor whose `post_stop` outlasts the session of its host, if no session is renewed.
+struct Journal(Arc<Mutex<bool>>);
+
+impl Actor for Journal {
+    type Msg = Request;
+    type State = Session;
+    type Arguments = Client;
+
+    async fn pre_start(&self, _: ActorRef<Request>, client: Client) -> Result<Session, ActorProcessingErr> {
+        Ok(client.session(Profile::LAN.application_session() * 3 / 2).await?)
+    }
+
+    async fn post_stop(&self, _: ActorRef<Request>, session: &mut Session) -> Result<(), ActorProcessingErr> {
+        session.lost().await;
+        *self.0.lock().unwrap() = true;
+        Ok(())
+    }
+}
+
+#[test]
+fn post_stop_gets_its_drain_time_when_all_nodes_stop_together() {
+    let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
+    let ports = lab::processes::reserve_ports(3).unwrap();
+    let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
+    let is_flushed = Arc::new(Mutex::new(false));
+    let start = |address: &String| {
+        let is_flushed = is_flushed.clone();
+        let node = Node::builder("journal").data_dir(home.path().join(address)).listen(address).join(&addresses);
+        node.singleton_with("journal", move |cx| (Journal(is_flushed.clone()), cx.client().clone())).start()
+    };
+    crate::support::runtime().block_on(async {
+        let nodes = future::try_join_all(addresses.iter().map(start)).await.unwrap();
+        future::join_all(nodes.iter().map(Node::seated)).await;
+        // The default handler drops the call, which shows that the instance runs.
+        let dropped = nodes[0].client().timeout(LONG).call_singleton("journal", Request::Fence).await;
+        assert!(matches!(dropped, Err(Error::Actor(_))), "{dropped:?}");
+        future::join_all(nodes.into_iter().map(|node| node.shutdown(LONG))).await;
+    });
+    assert!(*is_flushed.lock().unwrap());
 }

@@ -228,7 +228,7 @@ impl Received {
 }
 
 /// Refuses a message that is too large, before it takes room in the log.
-pub(super) fn checked(body: Bytes) -> Result<Bytes, Error> {
+fn checked(body: Bytes) -> Result<Bytes, Error> {
     let (len, limit) = (body.len() as u64, MAX_ACTOR_VALUE as u64);
     if len > limit { Err(Error::TooLarge { len, limit }) } else { Ok(body) }
 }

@@ -1,4 +1,5 @@
-//! The tasks with which a node hosts the actors of its application. Each drives one [`ActorHost`] at a time.
+//! The tasks with which a node hosts the actors of its application. Each hosts one kind, under one session
+//! after the other.
 //!
 //! # Invariants
 //!
@@ -9,30 +10,46 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use futures_util::{TryFutureExt as _, future};
-use protocol::Fence;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use protocol::client::{Consistency, Work};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
+use protocol::state::bounds::MAX_SHARDS;
 use protocol::state::{
     ActorQuery, Answer, Mail, MessageBatch, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation,
     UnexpectedAnswer,
 };
-use tokio::sync::mpsc;
+use protocol::{Fence, SessionId};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::spread;
 use crate::client::{Client, ClientInternals as _, polling, until_answered};
 use crate::coordination::session::Session;
 use crate::error::Error;
 
-/// A kind of durable actor, or a singleton, with its code.
+/// A kind of durable or sharded actor, or a singleton, with its code.
 #[derive(Clone)]
 pub struct Hosted {
     /// The name.
     pub kind: SetId,
     version: u32,
-    runner: Arc<NewRunner>,
+    shards: u32,
+    /// True if the session may end on evidence that this node has died.
+    fast_release: bool,
+    driver: Driver,
+}
+
+/// The code that works under one session.
+#[derive(Clone)]
+enum Driver {
+    /// The mailboxes are in the log, and an [`ActorHost`] decides.
+    Log(Arc<NewRunner>),
+    /// Messages come over the links. The function returns the reason for its end.
+    #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only sharded actors use it"))]
+    Links(Arc<dyn Fn(Member) -> BoxFuture<'static, Error> + Send + Sync>),
 }
 
 type NewRunner = dyn Fn(Member) -> Box<dyn Runner> + Send + Sync;
@@ -44,6 +61,11 @@ pub(super) trait Runner: Send {
     fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs);
 
     fn stop(&mut self, _: Fence) {}
+
+    /// Stops what can be stopped in order without the cluster, and waits for that.
+    fn close(&mut self) -> BoxFuture<'static, ()> {
+        async {}.boxed()
+    }
 }
 
 /// The requests and handlers in progress. An error ends the host.
@@ -57,7 +79,10 @@ type Inputs = mpsc::UnboundedReceiver<HostInput>;
 pub(super) struct Member {
     pub(super) client: Client,
     pub(super) kind: SetId,
+    #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only singletons read it"))]
+    pub(super) version: u32,
     pub(super) session: Session,
+    pub(super) signals: Arc<Signals>,
     inputs: mpsc::UnboundedSender<HostInput>,
 }
 
@@ -65,7 +90,7 @@ pub(super) struct Member {
 #[derive(Debug, Default)]
 pub struct Hosts {
     tasks: JoinSet<()>,
-    kinds: Vec<Signals>,
+    kinds: Vec<Arc<Signals>>,
 }
 
 /// The progress of a node in joining the hosts of its kinds.
@@ -73,23 +98,34 @@ pub struct Hosts {
 pub struct Joining(Vec<CancellationToken>);
 
 /// The steps in the life of the host of one kind. Each token is cancelled at its step.
-#[derive(Clone, Debug, Default)]
-struct Signals {
+#[derive(Debug, Default)]
+pub(super) struct Signals {
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
     leaving: CancellationToken,
     /// The cluster knows that the end of the turns that still run is no crash.
     left: CancellationToken,
+    /// The node is leaving, and so many voters have left that the cluster cannot answer.
+    pub(super) no_quorum: CancellationToken,
+    /// The session under which a singleton runs on this node, while it does.
+    running: watch::Sender<Option<SessionId>>,
 }
 
 impl Hosts {
     /// Begins to host these kinds on the current runtime, for the node with this name.
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
-        let mut hosts = Self::default();
+        let (mut hosts, mut singletons) = (Self::default(), Vec::new());
         for hosted in kinds {
-            let signals = Signals::default();
+            let signals = Arc::<Signals>::default();
+            if hosted.kind.purpose == SetPurpose::Singleton {
+                singletons.push((hosted.kind.clone(), signals.running.subscribe()));
+            }
             hosts.kinds.push(signals.clone());
             hosts.tasks.spawn(hosted.keep(client.clone(), node.into(), signals));
+        }
+        if singletons.len() > 1 {
+            let spread = spread::run(client.clone(), node.into(), singletons);
+            hosts.tasks.spawn(hosts.kinds[0].leaving.clone().run_until_cancelled_owned(spread).map(drop));
         }
         hosts
     }
@@ -105,15 +141,20 @@ impl Hosts {
         (!self.kinds.is_empty()).then(|| Joining(self.kinds.iter().map(|kind| kind.joined.clone()).collect()))
     }
 
-    /// Passes all actors on to other nodes, and completes the batches in progress within `time`. Stops at once when
-    /// `no_quorum` resolves.
+    /// Passes all actors on to other nodes, and completes the batches in progress within `time`. When `no_quorum`
+    /// resolves, nothing is passed on any more, but singletons and sharded actors still stop in order.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
         self.kinds.iter().for_each(|kind| kind.leaving.cancel());
         let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
+        let close = async {
+            no_quorum.await;
+            self.kinds.iter().for_each(|kind| kind.no_quorum.cancel());
+            future::pending().await
+        };
         tokio::select! {
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
             _ = future::join(tokio::time::sleep(time), tokio::time::timeout(LEAVE_MAX, left)) => {}
-            _ = no_quorum => {}
+            () = close => {}
         }
         self.tasks.shutdown().await;
     }
@@ -132,14 +173,30 @@ impl Hosted {
         version: u32,
         runner: impl Fn(Member) -> Box<dyn Runner> + Send + Sync + 'static,
     ) -> Self {
-        Self { kind, version, runner: Arc::new(runner) }
+        // The log refuses all that a former host of durable actors does, so its session may end early.
+        let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), kind.purpose == SetPurpose::Actors);
+        Self { kind, version, shards, fast_release, driver: Driver::Log(Arc::new(runner)) }
+    }
+
+    #[cfg(feature = "ractor-0-16")]
+    pub(super) fn sharded(
+        kind: SetId,
+        settings: protocol::sharding::HostSettings,
+        fast_release: bool,
+        serve: impl Fn(Member) -> BoxFuture<'static, Error> + Send + Sync + 'static,
+    ) -> Self {
+        let (version, shards) = (settings.version, settings.shards);
+        Self { kind, version, shards, fast_release, driver: Driver::Links(Arc::new(serve)) }
     }
 
     /// Refuses the kinds of a node if a name is invalid, or is used twice.
     pub fn check(all: &[Self]) -> Result<(), Diagnostic> {
-        for (index, Self { kind, .. }) in all.iter().enumerate() {
+        for (index, Self { kind, shards, .. }) in all.iter().enumerate() {
             let refusal = |why: &str| Diagnostic::new(Code::Config, format!("cannot host {kind}: {why}"));
             kind.check().map_err(|why| refusal(&why.to_string()))?;
+            if !(1..=MAX_SHARDS).contains(shards) {
+                return Err(refusal(&format!("the number of shards must be 1 to {MAX_SHARDS}, not {shards}")));
+            }
             if all[..index].iter().any(|earlier| earlier.kind == *kind) {
                 return Err(refusal("this kind of actor is registered twice"));
             }
@@ -148,17 +205,17 @@ impl Hosted {
     }
 
     /// Hosts the kind until the node leaves, with one session after the other.
-    async fn keep(self, client: Client, node: Arc<str>, signals: Signals) {
-        let Signals { joined, leaving, left } = &signals;
-        // A singleton has no turns to hand over, so its guard is dropped at once.
+    async fn keep(self, client: Client, node: Arc<str>, signals: Arc<Signals>) {
+        let Signals { joined, leaving, left, .. } = &*signals;
+        // An ordinary ractor actor has no turns to hand over, so its guard is dropped at once.
         let _left = Some(left.clone().drop_guard()).filter(|_| self.is_fenced());
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
-            let why = match leaving.run_until_cancelled(self.join(&client, &node, !joined.is_cancelled())).await {
+            let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals)).await {
                 Some(Ok((member, inputs))) => {
                     joined.cancel();
-                    self.serve(member, inputs, &signals).await
+                    self.serve(member, inputs).await
                 }
                 Some(Err(why)) => why,
                 None => return,
@@ -174,40 +231,56 @@ impl Hosted {
         }
     }
 
-    async fn join(&self, client: &Client, node: &Arc<str>, is_first: bool) -> Result<(Member, Inputs), Error> {
+    async fn join(&self, client: &Client, node: &Arc<str>, signals: &Arc<Signals>) -> Result<(Member, Inputs), Error> {
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
-        let session = if self.is_fenced() { opening.fast_release() } else { opening }.await?;
-        if is_first {
+        let session = if self.fast_release { opening.fast_release() } else { opening }.await?;
+        if !signals.joined.is_cancelled() {
             // A new cluster raises its version step by step, and the first turn may need the last one.
             let _ = client.await_newest_version().await;
         }
         let (sender, inputs) = mpsc::unbounded_channel();
-        let member = Member { client: client.clone(), kind: self.kind.clone(), session, inputs: sender };
+        let (kind, version, signals) = (self.kind.clone(), self.version, signals.clone());
+        let member = Member { client: client.clone(), kind, version, session, signals, inputs: sender };
         member.catch_up().await?;
-        let count = self.kind.purpose.count().unwrap_or(1);
-        member.change(ShardAction::Join { count, value: node.clone(), version: self.version }).await?;
+        member.change(ShardAction::Join { count: self.shards, value: node.clone(), version }).await?;
         Ok((member, inputs))
     }
 
-    /// Returns true if the log refuses all that a former host does. Its session may then end early.
+    /// Returns true if the log refuses all that a former host does.
     fn is_fenced(&self) -> bool {
         self.kind.purpose == SetPurpose::Actors
     }
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
-    async fn serve(&self, member: Member, inputs: Inputs, signals: &Signals) -> Error {
+    async fn serve(&self, member: Member, inputs: Inputs) -> Error {
         let mut jobs = Jobs::new();
-        let (draining, leaving, session) = (member.clone(), signals.leaving.clone(), member.session.clone());
+        let (draining, leaving, session) = (member.clone(), member.signals.leaving.clone(), member.session.clone());
         jobs.spawn(async move {
             leaving.cancelled().await;
             draining.change(ShardAction::Drain).await.or_else(has_left).map(|()| draining.tell(HostInput::Draining))
         });
+        let no_quorum = member.signals.no_quorum.clone();
         jobs.spawn(async move {
             session.lost().await;
+            if no_quorum.is_cancelled() {
+                return Ok(()); // The actors are stopping, and their own guards decide what may still run.
+            }
             Err(Error::SessionExpired { maybe_applied: false })
         });
-        let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
-        let why = member.drive(host, (self.runner)(member.clone()), jobs, inputs, signals).await;
+        let why = match &self.driver {
+            Driver::Log(runner) => {
+                let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
+                member.drive(host, runner(member.clone()), jobs, inputs).await
+            }
+            Driver::Links(serve) => {
+                drop(inputs);
+                tokio::select! {
+                    Err(why) = join_all(&mut jobs) => why,
+                    why = serve(member.clone()) => why,
+                }
+            }
+        };
+        member.signals.running.send_replace(None);
         if self.is_fenced() {
             // After a time without a quorum, the session would live on in the cluster, and keep its shards.
             member.client.backend().end(member.session.id());
@@ -250,9 +323,8 @@ impl Member {
         mut runner: Box<dyn Runner>,
         mut jobs: Jobs,
         mut inputs: Inputs,
-        signals: &Signals,
     ) -> Error {
-        let mut arrived = Vec::new();
+        let (signals, mut arrived) = (&self.signals, Vec::new());
         loop {
             if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
                 signals.left.cancel();
@@ -265,6 +337,10 @@ impl Member {
             host.take_orders().for_each(|order| self.carry_out(order, &mut *runner, &mut jobs));
             tokio::select! {
                 biased;
+                () = signals.no_quorum.cancelled() => {
+                    runner.close().await;
+                    return Error::NotFound;
+                }
                 Err(why) = join_all(&mut jobs) => return why,
                 _ = inputs.recv_many(&mut arrived, usize::MAX) => {}
             }
@@ -278,7 +354,10 @@ impl Member {
 
     fn carry_out(&self, order: HostOrder, runner: &mut dyn Runner, jobs: &mut Jobs) {
         match order {
-            HostOrder::Start(fence) => runner.start(fence, jobs),
+            HostOrder::Start(fence) => {
+                self.signals.running.send_replace(Some(self.session.id()));
+                runner.start(fence, jobs);
+            }
             HostOrder::Run(batch) => runner.run(batch, jobs),
             HostOrder::Stop(fence) => runner.stop(fence),
             HostOrder::Fetch(fetch) => {
@@ -302,7 +381,7 @@ impl Member {
         }
     }
 
-    fn request<T>(&self, work: Work) -> impl Future<Output = Result<T, Error>> + use<T>
+    pub(super) fn request<T>(&self, work: Work) -> impl Future<Output = Result<T, Error>> + use<T>
     where
         T: TryFrom<Answer, Error = UnexpectedAnswer>,
     {
@@ -312,12 +391,12 @@ impl Member {
 }
 
 /// Accepts the refusal of a repeated request after the member has left. It may still have turns to complete.
-fn has_left(why: Error) -> Result<(), Error> {
+pub(super) fn has_left(why: Error) -> Result<(), Error> {
     if why == Error::NotFound { Ok(()) } else { Err(why) }
 }
 
 /// Waits until all jobs have ended, or one has failed. Cancellation safe.
-async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
+pub(super) async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
     while let Some(ended) = jobs.join_next().await {
         ended.map_err(|panic| Error::Invalid(panic.to_string()))??;
     }

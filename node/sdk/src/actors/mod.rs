@@ -1,6 +1,6 @@
-//! The actors of applications: durable actors by key, and singletons.
+//! The actors of applications: durable actors, singletons and sharded actors.
 //!
-//! The mailboxes are in the replicated state (`protocol::state`), and `protocol::hosting` decides what a host does.
+//! The mailboxes of the first two are in the replicated state (`protocol::state`), and `protocol::hosting` decides what a host does.
 
 mod address;
 mod answers;
@@ -12,9 +12,14 @@ mod kind;
 mod methods;
 mod outbox;
 mod own_turn;
+#[cfg(feature = "ractor-0-16")]
+pub mod plain;
 mod runner;
 #[cfg(feature = "ractor-0-16")]
+pub mod sharded;
+#[cfg(feature = "ractor-0-16")]
 pub mod singleton;
+mod spread;
 mod turn;
 
 pub use address::Address;

@@ -16,9 +16,9 @@ use protocol::Profile;
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::version::{Build, Version};
 use sdk::actors::host::Hosted;
-#[cfg(feature = "ractor-0-16")]
-use sdk::actors::singleton;
 use sdk::actors::{DurableActor, durable};
+#[cfg(feature = "ractor-0-16")]
+use sdk::actors::{plain::ActorCx, plain::ractor, sharded, singleton};
 use sdk::error::StartError;
 use sdk::handler::task::{RawHandler, TaskHandler};
 use sdk::handler::task_logs;
@@ -517,12 +517,37 @@ impl Builder {
     /// `make` is called whenever the singleton starts on this node, with a greater fencing token than all earlier
     /// instances had. [`Client::singleton`](crate::Client::singleton) reaches it.
     #[cfg(feature = "ractor-0-16")]
-    pub fn singleton<A: singleton::ractor::Actor>(
+    pub fn singleton<A: ractor::Actor>(
         mut self,
         name: &str,
         make: impl Fn(protocol::Fence) -> (A, A::Arguments) + Send + Sync + 'static,
     ) -> Self {
-        self.hosted.push(singleton::hosted(name, make));
+        self.hosted.push(singleton::hosted(name.into(), move |cx| make(cx.fence())));
+        self
+    }
+
+    /// Does the same as [`singleton`](Self::singleton), but `make` gets an [`ActorCx`], which also has a client, and
+    /// the singleton may have a [version](singleton::Singleton::version).
+    #[cfg(feature = "ractor-0-16")]
+    pub fn singleton_with<A: ractor::Actor>(
+        mut self,
+        singleton: impl Into<singleton::Singleton>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(singleton::hosted(singleton.into(), make));
+        self
+    }
+
+    /// Hosts sharded actors of this kind: one ordinary ractor actor for each key, spread over all nodes that do so.
+    /// `make` is called when a message arrives for a key whose actor is not running.
+    /// [`Client::sharded`](crate::Client::sharded) reaches them.
+    #[cfg(feature = "ractor-0-16")]
+    pub fn sharded<A: ractor::Actor>(
+        mut self,
+        kind: impl Into<sharded::Sharded>,
+        make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+    ) -> Self {
+        self.hosted.push(sharded::hosted(kind.into(), make));
         self
     }
 

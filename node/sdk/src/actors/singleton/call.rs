@@ -1,11 +1,13 @@
 //! A call of a singleton that tells why it has failed. The port of a ractor call can only be dropped.
 
+use protocol::state::bounds::MAX_ACTOR_VALUE;
 use protocol::state::{ActorId, NewMessage};
 use ractor::{Message, RpcReplyPort};
 use tokio::sync::oneshot;
 
-use super::envelope;
+use super::Singleton;
 use crate::actors::call::Exchange;
+use crate::actors::plain::envelope;
 use crate::client::Client;
 use crate::error::Error;
 
@@ -25,13 +27,25 @@ impl Client {
         name: &str,
         message: impl FnOnce(RpcReplyPort<R>) -> M,
     ) -> Result<R, Error> {
-        let (sender, reply) = oneshot::channel();
-        let (body, port) = envelope::seal(message(sender.into()))?;
-        let port =
-            port.ok_or_else(|| Error::Invalid("the message is not a call; mark its variant with `#[rpc]`".into()))?;
-        let exchange = Exchange::begin(self.clone(), ActorId::singleton(name));
+        self.call_singleton_with(name, message).await
+    }
+
+    /// Does the same as [`call_singleton`](Self::call_singleton), for a [`Singleton`] that may have a version.
+    ///
+    /// # Errors
+    ///
+    /// Also [`Error::Actor`] with `UnreadableMessage` if the running instance has another version.
+    pub async fn call_singleton_with<M: Message, R>(
+        &self,
+        singleton: impl Into<Singleton>,
+        message: impl FnOnce(RpcReplyPort<R>) -> M,
+    ) -> Result<R, Error> {
+        let (Singleton { name, version }, (sender, reply)) = (singleton.into(), oneshot::channel());
+        let (body, port) = envelope::seal(message(sender.into()), version, MAX_ACTOR_VALUE)?;
+        let port = port.ok_or_else(envelope::no_call)?;
+        let exchange = Exchange::begin(self.clone(), ActorId::singleton(&*name));
         let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
         let _ = port.send(exchange.reply(id).await?.into());
-        reply.await.map_err(|_| Error::UnreadableReply(format!("it is no `{}`", std::any::type_name::<R>())))
+        reply.await.map_err(|_| envelope::unreadable_reply::<R>())
     }
 }

@@ -5,37 +5,43 @@
 //! * The host hears of the stop only after the actor's task has ended, and after its replies.
 //! * After an instance has ended by itself, its node leaves the set of hosts. So the next node gets its turn.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use protocol::Fence;
 use protocol::hosting::HostInput;
-use protocol::state::{ActorFailure, ActorId, ActorMessage, MessageBatch, ShardAction};
+use protocol::state::{ActorId, ActorMessage, MessageBatch, ShardAction};
 use ractor::{Actor, ActorRef, ActorStatus, Message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::envelope;
-use super::guarded::{Guarded, Life};
+use super::Singleton;
 use crate::actors::host::{Hosted, Jobs, Member, Runner};
+use crate::actors::plain::guarded::{self, Life, Make};
+use crate::actors::plain::{ActorCx, envelope};
 use crate::error::Error;
 
 /// Returns a singleton, as a node hosts it.
-pub fn hosted<A: Actor>(name: &str, make: impl Fn(Fence) -> (A, A::Arguments) + Send + Sync + 'static) -> Hosted {
+pub fn hosted<A: Actor>(
+    Singleton { name, version }: Singleton,
+    make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static,
+) -> Hosted {
     let make: Make<A> = Arc::new(make);
-    Hosted::new(ActorId::singleton(name).kind, 0, move |member| {
-        Box::new(Singleton { make: make.clone(), member, batches: None })
+    Hosted::new(ActorId::singleton(&*name).kind, version, move |member| {
+        Box::new(Candidate { make: make.clone(), member, batches: None, ended: None })
     })
 }
 
-type Make<A> = Arc<dyn Fn(Fence) -> (A, <A as Actor>::Arguments) + Send + Sync>;
-
-struct Singleton<A: Actor> {
+struct Candidate<A: Actor> {
     make: Make<A>,
     member: Member,
     /// The way to the instance, for one batch at a time. The instance stops when this is dropped.
     batches: Option<mpsc::UnboundedSender<MessageBatch>>,
+    /// Cancelled when the last instance has ended.
+    ended: Option<CancellationToken>,
 }
 
 /// A running actor. It is killed when this is dropped.
@@ -46,11 +52,12 @@ struct Instance<M> {
     replies: JoinSet<()>,
 }
 
-impl<A: Actor> Runner for Singleton<A> {
+impl<A: Actor> Runner for Candidate<A> {
     fn start(&mut self, fence: Fence, jobs: &mut Jobs) {
         let (sender, batches) = mpsc::unbounded_channel();
         self.batches = Some(sender);
-        jobs.spawn(live(self.make.clone(), fence, self.member.clone(), batches));
+        let running = self.ended.insert(CancellationToken::new()).clone().drop_guard();
+        jobs.spawn(live(self.make.clone(), fence, self.member.clone(), batches, running));
     }
 
     fn run(&mut self, batch: MessageBatch, _: &mut Jobs) {
@@ -61,6 +68,11 @@ impl<A: Actor> Runner for Singleton<A> {
     fn stop(&mut self, _: Fence) {
         self.batches = None;
     }
+
+    fn close(&mut self) -> BoxFuture<'static, ()> {
+        self.batches = None;
+        self.ended.take().map_or_else(|| async {}.boxed(), |ended| ended.cancelled_owned().boxed())
+    }
 }
 
 async fn live<A: Actor>(
@@ -68,6 +80,7 @@ async fn live<A: Actor>(
     fence: Fence,
     member: Member,
     batches: mpsc::UnboundedReceiver<MessageBatch>,
+    running: DropGuard,
 ) -> Result<(), Error> {
     member.session.step(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
@@ -75,6 +88,7 @@ async fn live<A: Actor>(
         _ = &mut task => false,
         () = member.after_start(instance.serve(batches)) => task.await.is_ok(),
     };
+    drop(running);
     member.tell(HostInput::Ending(fence));
     let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;
     if !was_stopped {
@@ -91,10 +105,8 @@ async fn start<A: Actor>(
     fence: Fence,
     member: &Member,
 ) -> Result<(Instance<A::Msg>, JoinHandle<()>), String> {
-    let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(fence)))
-        .map_err(|panic| format!("its closure panicked: {}", actors::panic_message(&*panic)))?;
-    let life = Arc::<Life>::default();
-    let guarded = Guarded { actor, member: member.clone(), fence, life: life.clone() };
+    let (cx, life) = (ActorCx::new(member, member.kind.name.clone(), fence), Arc::<Life>::default());
+    let (guarded, arguments) = guarded::make(&make, member, cx, life.clone())?;
     if let Ok((actor, mut task)) = Actor::spawn(None, guarded, arguments).await {
         let instance = Instance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
         let has_started = tokio::select! {
@@ -134,36 +146,24 @@ impl<M: Message> Instance<M> {
         }
     }
 
-    /// Waits until the actor has handled all that is in its mailbox. For that, it gets a call that cannot be decoded,
-    /// which ractor drops in its turn. A count of handled messages would include those that the actor sends itself.
-    ///
-    /// Returns false at once if there is no such call.
+    /// Waits until the actor has handled all that is in its mailbox. Returns false at once if that cannot be told.
     async fn handled(&self) -> bool {
-        let (port, dropped) = oneshot::channel();
-        envelope::undecodable::<M>(port.into()).is_some_and(|call| self.actor.send_serialized(call).is_ok())
-            && dropped.await.is_err()
+        let Some(dropped) = guarded::handled::<M>(&self.actor.get_cell()) else { return false };
+        dropped.await.is_err()
     }
 
     /// Puts a message into the actor's own mailbox.
     fn pass(&mut self, fence: Fence, &ActorMessage { id, ref body, is_call, .. }: &ActorMessage) {
         let (port, reply) = oneshot::channel::<Vec<u8>>();
-        let passed = envelope::open(body, is_call.then(|| port.into())).map(|message| drop(self.actor.cast(message)));
+        let passed = envelope::open(body, self.member.version, is_call.then(|| port.into()))
+            .map(|message| drop(self.actor.cast(message)));
         if let Err(why) = &passed {
             tracing::warn!(%why, "a message for {} is dropped", self.member.kind);
         }
         if is_call {
             let (member, life) = (self.member.clone(), self.life.clone());
-            self.replies.spawn(async move {
-                let result = match (passed, reply.await) {
-                    (_, Ok(reply)) => Ok(reply.into()),
-                    (Err(unreadable), _) => Err(unreadable),
-                    (Ok(()), Err(_)) => Err(ActorFailure::Failed(match life.failure().await {
-                        Some(why) => format!("the singleton has failed: {why}"),
-                        None => "the singleton has dropped the call".into(),
-                    })),
-                };
-                member.tell(HostInput::Reply(fence, id, result));
-            });
+            self.replies
+                .spawn(async move { member.tell(HostInput::Reply(fence, id, life.reply(passed, reply).await)) });
         }
     }
 }

@@ -4,12 +4,11 @@
 //! grant runs the `instance`, and passes the messages on to it.
 
 mod call;
-mod envelope;
-mod guarded;
 mod instance;
 mod proxy;
+mod spec;
 mod start;
 
 pub use instance::hosted;
 pub(crate) use proxy::Proxies;
-pub use ractor;
+pub use spec::Singleton;

@@ -16,14 +16,15 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorStatus, Messag
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 
-use super::envelope::{self, Port};
+use super::Singleton;
 use crate::actors::call::Exchange;
+use crate::actors::plain::envelope::{self, Port};
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 use crate::error::Error;
 
-/// The proxies of a client, by the names of their singletons.
-pub(crate) type Proxies = Mutex<HashMap<String, ActorCell>>;
+/// The proxies of a client, by their singletons.
+pub(crate) type Proxies = Mutex<HashMap<Singleton, ActorCell>>;
 
 /// # References to singletons
 impl Client {
@@ -38,25 +39,37 @@ impl Client {
     ///
     /// [`Error::NoHost`] if no node offers the singleton within the timeout; see [`Error`].
     pub async fn singleton<M: Message>(&self, name: &str) -> Result<ActorRef<M>, Error> {
-        if !M::serializable() {
-            let (found, remedy) = (std::any::type_name::<M>(), "derive `ractor_cluster::RactorClusterMessage` for it");
-            return Err(Error::Invalid(format!("`{found}` cannot be sent to another node; {remedy}")));
-        }
-        let singleton = ActorId::singleton(name);
+        self.singleton_with(name).await
+    }
+
+    /// Does the same as [`singleton`](Self::singleton), for a [`Singleton`] that may have a version. An instance with
+    /// another version refuses the messages: a call fails, and the instance's node logs a cast that it has dropped.
+    ///
+    /// # Errors
+    ///
+    /// As for [`singleton`](Self::singleton).
+    pub async fn singleton_with<M: Message>(&self, singleton: impl Into<Singleton>) -> Result<ActorRef<M>, Error> {
+        envelope::check_serializable::<M>()?;
+        let spec = singleton.into();
+        let singleton = ActorId::singleton(&*spec.name);
         if !has_members(self, &singleton.kind).await? {
             let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(Revision(0))));
-            offered.await.map_err(|_| Error::NoHost(name.to_owned()))??;
+            offered.await.map_err(|_| Error::NoHost(spec.name.to_string()))??;
         }
         let mut proxies = self.proxies().lock().await;
         let is_usable = |proxy: &&ActorCell| {
             proxy.get_status() < ActorStatus::Draining && proxy.is_message_type_of::<M>() == Some(true)
         };
-        if let Some(proxy) = proxies.get(name).filter(is_usable) {
+        if let Some(proxy) = proxies.get(&spec).filter(is_usable) {
             return Ok(proxy.clone().into());
         }
-        let proxy = Proxy { sender: Sender { client: self.unshared(), singleton }, message: PhantomData };
+        let proxy = Proxy {
+            sender: Sender { client: self.unshared(), singleton },
+            version: spec.version,
+            message: PhantomData,
+        };
         let (proxy, _) = Actor::spawn(None, proxy, ()).await.map_err(|why| Error::Invalid(why.to_string()))?;
-        proxies.insert(name.to_owned(), proxy.get_cell());
+        proxies.insert(spec, proxy.get_cell());
         Ok(proxy)
     }
 }
@@ -70,6 +83,7 @@ async fn has_members(client: &Client, set: &SetId) -> Result<bool, Error> {
 
 struct Proxy<M> {
     sender: Sender,
+    version: u32,
     message: PhantomData<fn(M)>,
 }
 
@@ -82,19 +96,20 @@ struct Sender {
 
 type Outgoing = (NewMessage, Option<Port>);
 
+#[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<M: Message> Actor for Proxy<M> {
     type Msg = M;
     type State = Option<(mpsc::Sender<Outgoing>, JoinHandle<()>)>;
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<M>, (): ()) -> Result<Self::State, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<M>, _: ()) -> Result<Self::State, ActorProcessingErr> {
         let (queue, queued) = mpsc::channel(MAX_BATCH_MESSAGES);
         Ok(Some((queue, tokio::spawn(self.sender.clone().run(queued)))))
     }
 
     async fn handle(&self, _: ActorRef<M>, message: M, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
         let Some((queue, _)) = state else { return Ok(()) };
-        match envelope::seal(message) {
+        match envelope::seal(message, self.version, MAX_ACTOR_VALUE) {
             Ok((body, port)) => {
                 let keep = port.as_ref().and_then(Port::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
                 queue.send((NewMessage { body, is_call: port.is_some(), once: None, keep }, port)).await?;

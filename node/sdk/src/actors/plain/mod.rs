@@ -1,0 +1,8 @@
+//! The parts that singletons and sharded actors share. Both run ordinary ractor actors of the application.
+
+mod context;
+pub(super) mod envelope;
+pub(super) mod guarded;
+
+pub use context::ActorCx;
+pub use ractor;

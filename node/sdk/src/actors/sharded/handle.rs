@@ -1,0 +1,190 @@
+//! The handle through which an application reaches the sharded actors of one kind.
+
+use std::collections::HashMap;
+use std::marker::PhantomData;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use protocol::sharding::{Failure, MESSAGE_MAX};
+use protocol::state::bounds::MAX_KEY;
+use ractor::{ActorRef, Message, RpcReplyPort};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::Sharded;
+use super::outgoing::{Caller, Outgoing};
+use super::reference::References;
+use crate::actors::plain::envelope;
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// The sharded actors of one kind, whose message type is `M`. Created by [`Client::sharded`], and cheap to clone.
+///
+/// ```no_run
+/// use ractor::{RpcReplyPort, call};
+/// use tenure::prelude::*;
+///
+/// #[derive(ractor_cluster::RactorClusterMessage)]
+/// enum Room {
+///     Say(String),
+///     #[rpc]
+///     Count(RpcReplyPort<u64>),
+/// }
+///
+/// async fn chat(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+///     let rooms = client.sharded::<Room>("room")?;
+///     rooms.send("lobby", Room::Say("hello".into())).await?;
+///     let lobby = rooms.actor("lobby")?; // an ordinary `ActorRef<Room>`
+///     println!("{} messages", call!(lobby, Room::Count)?);
+///     Ok(())
+/// }
+/// ```
+///
+/// The messages of one client to one key arrive in order and at most once. A message can be lost if the actor fails,
+/// or if its node dies or is cut off. It is not lost when the actor moves or stops because it is idle.
+pub struct ShardedActors<M> {
+    client: Client,
+    kind: Arc<Kind>,
+    message: PhantomData<fn(M)>,
+}
+
+/// The kinds that a client has used, by name and version.
+pub(crate) type Kinds = Mutex<HashMap<(String, u32), Arc<Kind>>>;
+
+/// The part of the handles of one kind that all clones of a client share.
+pub(crate) struct Kind {
+    pub(super) outgoing: Arc<Outgoing>,
+    pub(super) references: References,
+    /// The task that drives `outgoing`. It ends with the last clone of the client.
+    _driver: JoinSet<()>,
+}
+
+/// # Sharded actors
+impl Client {
+    /// Returns the sharded actors of a kind, given by its name or as a [`Sharded`]. `M` must be serializable for
+    /// `ractor_cluster`. Nodes host them with `Builder::sharded`. This must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if `M` is not serializable, or the name is empty.
+    pub fn sharded<M: Message>(&self, kind: impl Into<Sharded>) -> Result<ShardedActors<M>, Error> {
+        envelope::check_serializable::<M>()?;
+        Ok(ShardedActors { client: self.clone(), kind: self.sharded_kind(&kind.into())?, message: PhantomData })
+    }
+
+    fn sharded_kind(&self, spec: &Sharded) -> Result<Arc<Kind>, Error> {
+        let mut kinds = self.sharded_kinds().lock().unwrap_or_else(PoisonError::into_inner);
+        let name = (spec.name.to_string(), spec.settings.version);
+        if let Some(kind) = kinds.get(&name) {
+            return Ok(kind.clone());
+        }
+        let (mut driver, (outgoing, work)) = (JoinSet::new(), Outgoing::new(self, spec)?);
+        driver.spawn(work);
+        let kind = Arc::new(Kind { outgoing, references: References::default(), _driver: driver });
+        kinds.insert(name, kind.clone());
+        Ok(kind)
+    }
+}
+
+impl<M: Message> ShardedActors<M> {
+    /// Returns a reference to the actor with this key, for ractor's `call!` and `cast!`. It stays valid when the actor
+    /// moves or stops.
+    ///
+    /// The reference is a local actor, which all clones of the client share. It takes as much memory as any ractor
+    /// actor until you stop it, which does not stop the sharded actor. So for many short-lived keys, prefer
+    /// [`send`](Self::send) and [`call`](Self::call). Its `drain_and_wait` returns when its messages are handled.
+    ///
+    /// `cast!` cannot wait, so the reference drops a message while the buffer for its key is full.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooLarge`] if the key has more than 512 bytes.
+    pub fn actor(&self, key: impl AsRef<str>) -> Result<ActorRef<M>, Error> {
+        self.kind.reference(&self.client, checked(key.as_ref())?)
+    }
+
+    /// Sends a message to the actor with this key. It returns when the message is buffered, and waits while the buffer
+    /// is full. So a slow actor slows its senders down. Cancellation safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ActorUnavailable`] if the buffer stays full for the timeout of the client, and [`Error::TooLarge`]. The
+    /// message was not sent then. Later failures are logged, and counted by [`dropped`](Self::dropped).
+    pub async fn send(&self, key: impl AsRef<str>, message: M) -> Result<(), Error> {
+        let (key, (body, port)) = (checked(key.as_ref())?, envelope::seal(message, 0, MESSAGE_MAX)?);
+        self.kind.room(&key, self.client.call_timeout()).await?;
+        self.kind.outgoing.cast(&key, body, port)
+    }
+
+    /// Calls the actor with this key, within the timeout of the client. `message` gets the port for the reply. Unlike
+    /// `call!` on a reference, this tells why a call has failed.
+    ///
+    /// # Errors
+    ///
+    /// * [`Error::NoReply`] if the actor may or may not have handled the call, for example because its node has died.
+    /// * [`Error::Actor`] if the actor has failed, has dropped the call, or has another version.
+    /// * With [`Error::NoHost`], [`Error::ActorUnavailable`], [`Error::Quota`] or [`Error::TooLarge`], the call has
+    ///   not reached the actor.
+    pub async fn call<R>(&self, key: impl AsRef<str>, message: impl FnOnce(RpcReplyPort<R>) -> M) -> Result<R, Error> {
+        let (sender, reply) = oneshot::channel();
+        let (body, port) = envelope::seal(message(sender.into()), 0, MESSAGE_MAX)?;
+        let port = port.ok_or_else(envelope::no_call)?;
+        let encoded = self.kind.call(checked(key.as_ref())?, body, self.client.call_timeout()).await?;
+        let _ = port.send(encoded.into());
+        reply.await.map_err(|_| envelope::unreadable_reply::<R>())
+    }
+
+    /// Waits until all buffered messages of this client for this kind are handled or have failed. Call it before the
+    /// process ends. It does not wait for messages that are still in the mailbox of a [reference](Self::actor).
+    pub async fn flush(&self) {
+        self.kind.outgoing.flush(None).await;
+    }
+
+    /// Returns the number of this client's messages that were dropped or may be lost, and whose senders got no error.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.kind.outgoing.dropped()
+    }
+}
+
+impl Kind {
+    async fn room(&self, key: &str, timeout: Duration) -> Result<(), Error> {
+        let room = tokio::time::timeout(timeout, self.outgoing.room(key)).await;
+        room.map_err(|_| Error::ActorUnavailable { waited: timeout })
+    }
+
+    async fn call(&self, key: Arc<str>, body: bytes::Bytes, timeout: Duration) -> Result<bytes::Bytes, Error> {
+        let (began, (caller, outcome)) = (Instant::now(), oneshot::channel());
+        self.room(&key, timeout).await?;
+        let left = timeout.saturating_sub(began.elapsed());
+        self.outgoing.submit(&key, body, Some(Caller::Waiting(caller)), left)?;
+        // The sender reports a call that it has not sent, but only at its next review.
+        let outcome = tokio::time::timeout(left.saturating_add(LATE_FAILURE), outcome).await;
+        let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(Failure::Unknown));
+        outcome.map_err(|why| self.outgoing.error(why, began.elapsed()))
+    }
+}
+
+impl<M> Clone for ShardedActors<M> {
+    fn clone(&self) -> Self {
+        Self { client: self.client.clone(), kind: self.kind.clone(), message: PhantomData }
+    }
+}
+
+impl<M> std::fmt::Debug for ShardedActors<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ShardedActors").finish_non_exhaustive()
+    }
+}
+
+fn checked(key: &str) -> Result<Arc<str>, Error> {
+    if key.len() > MAX_KEY {
+        Err(Error::TooLarge { len: key.len() as u64, limit: MAX_KEY as u64 })
+    } else {
+        Ok(key.into())
+    }
+}
+
+/// The time by which the failure of a call may come later than its deadline.
+const LATE_FAILURE: Duration = Duration::from_millis(500);
