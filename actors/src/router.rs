@@ -13,7 +13,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use bytes::Bytes;
-use protocol::sharding::{Endpoint, Frame};
+use protocol::sharding::{Endpoint, Frame, Request};
 use protocol::{NodeId, wire};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -173,8 +173,10 @@ impl Tables {
             if packet.hops < HOPS_MAX && self.forward(&packet, came_from) {
                 return;
             }
-        } else if let Some(port) = self.ports.as_ref().and_then(|ports| ports.get(&packet.to.port)) {
-            // An endpoint that is closing has no use for the frame. Its sender will ask.
+        } else if let Some(port) =
+            self.ports.as_ref().and_then(|ports| ports.get(&packet.to.port)).filter(|port| !port.is_closed())
+        {
+            // If the endpoint closes at this very moment, the sender will ask about the frame.
             let _ = port.send(Delivery::Frame(packet.from, packet.frame, credit));
             return;
         }
@@ -187,8 +189,9 @@ impl Tables {
     /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
     fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
         let Ok(bytes) = wire::encode(packet, wire::MAX_MESSAGE).map(Bytes::from) else { return false };
-        // A request can be sent again, but a response cannot.
-        let limit = if matches!(packet.frame, Frame::Request(_)) { REQUEST_QUEUE } else { RESPONSE_QUEUE };
+        // Only a batch can be sent again. Those of this process are limited by the buffers of its senders already.
+        let is_foreign_batch = came_from.is_some() && matches!(packet.frame, Frame::Request(Request::Deliver(_)));
+        let limit = if is_foreign_batch { RELAYED_BYTES } else { QUEUE_BYTES };
         let node = packet.to.node;
         let known_relay = self.relays.get(&node).copied().filter(|relay| Some(*relay) != came_from);
         for peer in [node].into_iter().chain(known_relay) {
@@ -240,9 +243,11 @@ impl Tables {
 /// The most links that a frame crosses: from a client to its node, to a voter, and to a host without the log.
 const HOPS_MAX: u8 = 3;
 
-/// The size of a link's queue from which on it takes no more requests, and no more responses, in bytes.
-const REQUEST_QUEUE: usize = 8 << 20;
-const RESPONSE_QUEUE: usize = 64 << 20;
+/// The size of a link's queue from which on it takes no more batches of other processes, in bytes.
+const RELAYED_BYTES: usize = 8 << 20;
+
+/// The size from which on it takes no frame at all.
+const QUEUE_BYTES: usize = 128 << 20;
 
 /// The most nodes and clients whose relays are remembered. Clients come and go without notice.
 const RELAYS_MAX: usize = 65_536;

@@ -135,10 +135,10 @@ state::deliberate_bugs! {
     PassesBeforeTaking,
     /// Lets a host start the next batch of a removed actor while its last turn still runs (H11).
     OverlapsTurns,
-    /// Lets the host of sharded actors release a shard before its actors have stopped (H14).
+    /// Lets the host of sharded actors release a shard before its actors have stopped (H15).
     ReleasesRunningActors,
-    /// Lets the host of sharded actors accept a batch that a later one has overtaken (H15).
+    /// Lets the host of sharded actors accept a batch that a later one has overtaken (H16).
     AcceptsLateBatches,
-    /// Lets a sender repeat a batch that its host may have handled (H16).
+    /// Lets a sender repeat a batch that its host may have handled (H17).
     RepeatsLostBatches,
 }

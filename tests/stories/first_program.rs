@@ -1,13 +1,12 @@
 //! Story: a newcomer gets a first result, either by pasting the README's program and its three-node test into an empty
 //! crate, or by starting a cluster in one shell and submitting a task from another.
 //!
-//! The test takes the programs from the README, so it runs exactly the code that a newcomer pastes. The build is
-//! shorter, because the crate reuses the dependencies that the workspace has already built. A quick run skips that
-//! build, but the first program still runs as a doc test.
+//! The test takes the programs and the recipe for the crate from the README, so it runs exactly what a newcomer pastes.
+//! A quick run skips that build, but the first program still runs as a doc test.
 
 use nix::sys::signal::Signal;
 
-use super::outside::Crate;
+use super::outside::{Crate, recommended_profile};
 use crate::command_line::{err, out};
 use crate::support::{Running, Turn, is_long, skipped, tenure};
 
@@ -23,13 +22,29 @@ fn from_an_empty_crate_to_the_first_result() {
 
     let (_turn, home) = (Turn::take_heavy(), tempfile::tempdir().expect("a temporary folder"));
     let empty = Crate::empty(home.path());
-    // Unlike the README, this keeps the default features. Without them, many dependencies would be built again.
-    empty.cargo(&["add", "--offline", "--path", env!("CARGO_MANIFEST_DIR")]);
+    empty.cargo(&["add", "--offline", "--path", env!("CARGO_MANIFEST_DIR"), "--no-default-features"]);
     empty.cargo(&["add", "--offline", "tokio", "--features", "macros,rt-multi-thread"]);
     empty.write("src/main.rs", &format!("{program}\n{test}"));
     assert_eq!(out(&empty.build("run", &[])), "hello, world");
     let tested = out(&empty.build("test", &["--", "--format", "pretty"]));
     assert!(tested.contains("greets_although_the_master_dies ... ok"), "{tested}");
+}
+
+#[test]
+fn the_manual_and_the_example_share_one_recipe_that_leaves_out_the_command_line() {
+    let (guide, service) =
+        (include_str!("../../docs/guide/languages/rust.md"), include_str!("../../examples/service/Cargo.toml"));
+    assert!(guide.contains(recommended_profile()) && service.contains(recommended_profile()));
+    for page in [include_str!("../../README.md"), guide] {
+        assert!(page.contains("cargo add --path ../tenure/node --no-default-features"));
+    }
+    assert!(service.contains(r#"tenure = { path = "../../node", default-features = false }"#));
+
+    let mut tree = std::process::Command::new(env!("CARGO"));
+    tree.args(["tree", "--frozen", "--package=tenure", "--no-default-features", "--edges=normal", "--prefix=none"]);
+    let crates = out(&tree.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("cargo runs the tests"));
+    let has = |name: &str| crates.lines().any(|line| line.split(' ').next() == Some(name));
+    assert!(has("tenure-sdk") && !["tenure-cli", "tenure-lab", "clap", "mimalloc"].into_iter().any(has), "{crates}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Crates outside of the workspace, like those of applications. They use the dependencies that the workspace has
-//! already built. Cargo builds Tenure's own crates again for them, so only tests of the full size have such crates.
+//! Crates outside of the workspace, like those of applications. They have the profile that the README recommends, so
+//! Cargo builds Tenure and its dependencies again for them. Only tests of the full size have such crates.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -15,7 +15,9 @@ impl Crate {
     pub fn empty(home: &Path) -> Self {
         let new = Self(home.to_path_buf()).cargo(&["new", "--quiet", "--vcs", "none", "hello"]);
         assert!(new.status.success());
-        Self(home.join("hello")).like_the_workspace()
+        let empty = Self(home.join("hello"));
+        empty.write("Cargo.toml", &format!("{}\n{}", read(&empty.0.join("Cargo.toml")), recommended_profile()));
+        empty.locked()
     }
 
     /// Copies a crate that is in the workspace's folder but not a part of the workspace, and depends on `../../node`.
@@ -26,14 +28,12 @@ impl Crate {
         let copy = Self(to);
         copy.write("Cargo.toml", &manifest);
         copy.write("src/main.rs", &read(&from.join("src/main.rs")));
-        copy.like_the_workspace()
+        copy.locked()
     }
 
-    /// Uses the dependency versions and build settings of the workspace, so that the dependencies are already built.
-    fn like_the_workspace(self) -> Self {
+    /// Uses the dependency versions of the workspace, which are downloaded already.
+    fn locked(self) -> Self {
         self.write("Cargo.lock", &read(&workspace().join("Cargo.lock")));
-        let manifest = read(&self.0.join("Cargo.toml"));
-        self.write("Cargo.toml", &format!("{manifest}\n{}", profile()));
         self
     }
 
@@ -41,12 +41,10 @@ impl Crate {
         std::fs::write(self.0.join(file), text).expect("the crate is ours");
     }
 
-    /// Runs a command of cargo that builds the crate. Tenure has the same features as in the workspace, because other
-    /// features would build many dependencies again.
+    /// Runs a command of cargo that builds the crate.
     #[track_caller]
     pub fn build(&self, verb: &str, args: &[&str]) -> Output {
-        let features = if cfg!(feature = "otel") { "--features=tenure/otel" } else { "--features=" };
-        self.cargo(&[&[verb, "--offline", "--quiet", features], args].concat())
+        self.cargo(&[&[verb, "--offline", "--quiet"], args].concat())
     }
 
     /// Runs cargo in the crate. It must succeed.
@@ -73,9 +71,8 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Returns the dev profile of the workspace.
-fn profile() -> String {
-    let output = Command::new(workspace().join(".ci/dev-profile")).output().expect("the script is there");
-    assert!(output.status.success(), "{}", err(&output));
-    out(&output)
+/// Returns the profile that the README recommends to applications.
+pub fn recommended_profile() -> &'static str {
+    let (_, rest) = include_str!("../../README.md").split_once("```toml\n").expect("the README has a profile");
+    rest.split_once("```").expect("the block ends").0
 }

@@ -41,6 +41,8 @@ pub(super) struct Parts {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) address: SocketAddr,
+    /// False for a worker that has joined with a token.
+    pub(super) has_secret: bool,
     pub(super) outbound: Outbound,
     pub(super) client: ClientHandle,
     pub(super) store: StoreHandle,
@@ -83,7 +85,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if settings.offer.never_votes && durable.is_new_successor() {
         return Err(StartError::MustVote);
     }
-    let identity = identity(&settings, &durable);
+    let (identity, has_secret) = (identity(&settings, &durable), worker.is_none());
     let tls = match &settings.transport {
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
@@ -217,6 +219,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         node,
         incarnation,
         address,
+        has_secret,
         outbound,
         history: history.as_ref().map(|history| history.handle(client.clone())),
         client,

@@ -80,10 +80,10 @@ impl NodeRuntime {
         self.parts.client.clone()
     }
 
-    /// Returns the router for the frames of sharded actors.
+    /// Returns the router for the frames of sharded actors. A worker that has joined with a token has none.
     #[must_use]
-    pub fn router(&self) -> crate::router::Router {
-        self.parts.outbound.router().clone()
+    pub fn router(&self) -> Option<crate::router::Router> {
+        self.parts.has_secret.then(|| self.parts.outbound.router().clone())
     }
 
     /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.

@@ -1,7 +1,7 @@
 //! Routers over links in memory.
 
 use protocol::Fence;
-use protocol::sharding::{Batch, Message, Request, Response};
+use protocol::sharding::{Batch, Message, Response};
 
 use super::*;
 use crate::links::memory::Hub;
@@ -76,8 +76,8 @@ async fn a_request_that_cannot_be_delivered_is_bounced() {
 }
 
 #[tokio::test]
-async fn the_queue_of_a_link_whose_peer_reads_nothing_is_bounded() {
-    let [host, sender] = chain([Role::Node; 2]).await;
+async fn a_relay_bounces_what_a_host_that_reads_nothing_leaves_in_its_queue() {
+    let [host, _relay, sender] = chain([Role::Node; 3]).await;
     let ((host, _unread), (sender, mut responses)) = (host.router.open(1), sender.router.open(2));
     (1..=20).for_each(|id| sender.send(host.address, request(id, 1 << 20)));
     assert_eq!(next(&mut responses).await.1, Frame::Responses(vec![Response::Retry(10)]));

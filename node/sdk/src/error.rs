@@ -40,7 +40,7 @@ use crate::step_refusal::StepRefusal;
 pub enum Error {
     /// No node could respond in time: there was no quorum or no master. The client has already retried the call until
     /// its deadline.
-    #[error("no answer within {waited:.1?}: no quorum, or no master at the moment")]
+    #[error("{}", no_answer(*waited))]
     NoQuorum {
         /// True if the call may have been executed.
         maybe_applied: bool,
@@ -418,6 +418,13 @@ impl From<Error> for Diagnostic {
             _ => diagnostic,
         }
     }
+}
+
+fn no_answer(waited: Duration) -> String {
+    if waited.is_zero() {
+        return "no answer: the node of this client has stopped, or the timeout is zero".into();
+    }
+    format!("no answer within {waited:.1?}: no quorum, or no master at the moment")
 }
 
 fn newest_holder(fence: Fence) -> String {

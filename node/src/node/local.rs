@@ -24,7 +24,7 @@ use crate::files::{self, Files};
 /// Client backend that passes calls to the client state machine of this node.
 pub(crate) struct Local {
     client: ClientHandle,
-    router: actors::router::Router,
+    router: Option<actors::router::Router>,
     host: protocol::state::Host,
     probe: Probe,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
@@ -100,7 +100,7 @@ impl Backend for Local {
     }
 
     fn router(&self) -> Option<actors::router::Router> {
-        Some(self.router.clone())
+        self.router.clone()
     }
 
     fn calls(&self) -> usize {

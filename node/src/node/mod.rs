@@ -279,6 +279,8 @@ impl Node {
         let began = std::time::Instant::now();
         drain_hosts(hosts, &node_runtime, drain, || inside.is_last()).await;
         let time_left = || drain.saturating_sub(began.elapsed());
+        #[cfg(feature = "ractor-0-16")]
+        sdk::actors::sharded::flush_all(&inside.client, tokio::time::timeout(time_left(), inside.is_last())).await;
         let last_files = async {
             inside.files.finish_shutdown(time_left()).await;
             alarms::spread_sole_outputs(&inside.files, &inside.membership, sole_outputs).await;

@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * An actor starts only under a grant that is not revoked, and only when the key's previous actor has stopped.
-//! * An actor is told to stop only when it has handled all batches that were passed to it.
+//! * An actor is told to stop only when it has handled all batches that were passed to it. If it has not stopped
+//!   within the stop timeout, it is killed, so no actor holds up its key or its shard for ever.
 //! * The unhandled batches take at most [`ACTOR_BYTES`] for one actor, and [`TOTAL_BYTES`] in all.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,8 @@ pub struct HostSettings {
     pub version: u32,
     /// The time without messages after which an actor is stopped.
     pub idle_timeout: Duration,
+    /// The time that an actor has to stop, from the revocation of its shard or from the order to stop.
+    pub stop_timeout: Duration,
     /// The most actors on one host.
     pub max_actors: usize,
 }
@@ -59,9 +62,11 @@ pub enum HostInput {
     Close,
     /// A sender has sent a request.
     Request(Endpoint, Request),
-    /// The actor has handled this batch, or has ended with it.
+    /// The actor has handled this batch.
     Handled(Endpoint, u64),
-    /// This batch was not passed on, because its actor was ending.
+    /// The actor has ended with this batch.
+    Interrupted(Endpoint, u64),
+    /// This batch was not passed on, or not taken, because its actor was ending or did not start.
     Returned(Endpoint, Batch),
     /// This call has its outcome.
     Replied(Endpoint, u64, Result<Bytes, Failure>),
@@ -80,6 +85,8 @@ pub enum HostOrder {
     Pass(Endpoint, Batch),
     /// Stop the actor with this key.
     Stop(Arc<str>),
+    /// Kill the actor with this key.
+    Kill(Arc<str>),
     /// Tell the cluster that the work under these grants has stopped.
     Release(Vec<Fence>),
     /// Send responses to a sender.
@@ -100,9 +107,9 @@ struct Actor {
     fence: Fence,
     /// The size of its unhandled batches.
     bytes: usize,
-    /// The number of its unhandled batches and unanswered calls.
-    open: usize,
     last_used: Nanos,
+    /// The time from which on its stop timeout counts.
+    doomed_since: Option<Nanos>,
     is_stopping: bool,
 }
 
@@ -150,14 +157,15 @@ impl Host {
         match input {
             HostInput::Holding(holding) => {
                 self.seen.update(&holding).into_iter().for_each(|event| self.on_grant(event));
-                self.wind_down();
+                self.wind_down(now);
             }
             HostInput::Close => {
                 self.is_closed = true;
-                self.wind_down();
+                self.wind_down(now);
             }
             HostInput::Request(from, request) => self.on_request(now, from, request),
             HostInput::Handled(from, id) => self.finish(now, from, id, Some(Response::Handled(id))),
+            HostInput::Interrupted(from, id) => self.finish(now, from, id, Some(Response::Interrupted(id))),
             HostInput::Returned(from, batch) => {
                 batch.messages.iter().for_each(|message| self.finish(now, from, message.id, None));
                 self.finish(now, from, batch.id, Some(Response::Retry(batch.id)));
@@ -220,13 +228,13 @@ impl Host {
     }
 
     /// Stops the actors of revoked grants that have nothing left to handle, and releases the grants without actors.
-    fn wind_down(&mut self) {
+    fn wind_down(&mut self, now: Nanos) {
         self.grants.values_mut().for_each(|grant| grant.is_revoked |= self.is_closed);
         let revoked: BTreeSet<Fence> =
             self.grants.iter().filter(|(_, grant)| grant.is_revoked).map(|(fence, _)| *fence).collect();
         if !revoked.is_empty() {
             for (key, actor) in self.actors.iter_mut().filter(|(_, actor)| revoked.contains(&actor.fence)) {
-                actor.stop_if_drained(key, &mut self.orders);
+                actor.stop_if_drained(now, key, &mut self.orders);
             }
         }
         revoked.into_iter().for_each(|fence| self.release_if_empty(fence));
@@ -257,6 +265,10 @@ impl Host {
             Request::Deliver(late) => self.respond(from, Response::Retry(late.id)),
             Request::Ask { id, mut open } => {
                 sender.highest = sender.highest.max(id);
+                // An actor is not idle while a caller waits for it.
+                for work in open.iter().filter_map(|id| sender.open.get(id)) {
+                    self.actors.entry(work.key.clone()).and_modify(|actor| actor.last_used = now);
+                }
                 open.retain(|id| !sender.open.contains_key(id));
                 self.respond(from, Response::Unknown { question: id, ids: open });
             }
@@ -282,7 +294,7 @@ impl Host {
                 grant.actors += 1;
                 self.starts += 1;
                 let (number, fence) = (self.starts, batch.fence);
-                let actor = Actor { number, fence, bytes: 0, open: 0, last_used: now, is_stopping: false };
+                let actor = Actor { number, fence, bytes: 0, last_used: now, doomed_since: None, is_stopping: false };
                 self.actors.insert(batch.key.clone(), actor);
                 self.orders.push(HostOrder::Start(batch.key.clone(), batch.fence));
                 Ok(())
@@ -296,7 +308,7 @@ impl Host {
         let calls = batch.messages.iter().filter(|message| message.is_call).map(|call| (call.id, 0));
         for (id, bytes) in [(batch.id, batch.size().max(1))].into_iter().chain(calls) {
             sender.open.entry(id).or_insert_with(|| {
-                (actor.open, actor.bytes) = (actor.open + 1, actor.bytes + bytes);
+                actor.bytes += bytes;
                 self.bytes += bytes;
                 Work { key: batch.key.clone(), bytes, actor: actor.number }
             });
@@ -309,9 +321,9 @@ impl Host {
         let Some(work) = self.senders.get_mut(&from).and_then(|sender| sender.open.remove(&id)) else { return };
         self.bytes -= work.bytes;
         if let Some(actor) = self.actors.get_mut(&work.key).filter(|actor| actor.number == work.actor) {
-            (actor.open, actor.bytes, actor.last_used) = (actor.open - 1, actor.bytes - work.bytes, now);
+            (actor.bytes, actor.last_used) = (actor.bytes - work.bytes, now);
             if self.grants.get(&actor.fence).is_none_or(|grant| grant.is_revoked) {
-                actor.stop_if_drained(&work.key, &mut self.orders);
+                actor.stop_if_drained(now, &work.key, &mut self.orders);
             }
         }
         response.into_iter().for_each(|response| self.respond(from, response));
@@ -323,15 +335,18 @@ impl Host {
         self.release_if_empty(actor.fence);
     }
 
-    /// Stops the idle actors, and forgets the senders that are long gone.
+    /// Stops the idle actors, kills those that do not stop, and forgets the senders that are long gone.
     fn sweep(&mut self, now: Nanos) {
-        let idle_timeout = self.settings.idle_timeout;
-        let is_idle = |actor: &Actor| actor.open == 0 && now.since(actor.last_used) >= idle_timeout;
-        for (key, actor) in self.actors.iter_mut().filter(|(_, actor)| is_idle(actor)) {
-            actor.stop_if_drained(key, &mut self.orders);
+        let HostSettings { idle_timeout, stop_timeout, .. } = self.settings;
+        for (key, actor) in &mut self.actors {
+            if actor.doomed_since.is_some_and(|since| now.since(since) >= stop_timeout) {
+                self.orders.push(HostOrder::Kill(key.clone()));
+            } else if actor.bytes == 0 && now.since(actor.last_used) >= idle_timeout {
+                actor.stop_if_drained(now, key, &mut self.orders);
+            }
         }
         self.senders.retain(|_, sender| !sender.open.is_empty() || now.since(sender.last_heard) < SENDER_MEMORY);
-        self.sweep_at = now + (idle_timeout / 4).clamp(SWEEP_MIN, SWEEP_MAX);
+        self.sweep_at = now + (idle_timeout.min(stop_timeout) / 4).clamp(SWEEP_MIN, SWEEP_MAX);
     }
 
     fn respond(&mut self, to: Endpoint, response: Response) {
@@ -340,7 +355,8 @@ impl Host {
 }
 
 impl Actor {
-    fn stop_if_drained(&mut self, key: &Arc<str>, orders: &mut Vec<HostOrder>) {
+    fn stop_if_drained(&mut self, now: Nanos, key: &Arc<str>, orders: &mut Vec<HostOrder>) {
+        self.doomed_since.get_or_insert(now);
         if self.bytes == 0 && !mem::replace(&mut self.is_stopping, true) {
             orders.push(HostOrder::Stop(key.clone()));
         }
@@ -362,4 +378,4 @@ const SENDER_MEMORY: Duration = Duration::from_secs(600);
 
 /// The shortest and the longest interval between two searches for idle actors.
 const SWEEP_MIN: Duration = Duration::from_millis(10);
-const SWEEP_MAX: Duration = Duration::from_secs(30);
+const SWEEP_MAX: Duration = Duration::from_secs(5);

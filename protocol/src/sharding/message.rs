@@ -69,8 +69,10 @@ pub struct Message {
 /// A response of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The actor has taken all messages of this batch, or has ended with them.
+    /// The actor has taken all messages of this batch.
     Handled(u64),
+    /// The actor has ended with this batch, and may have handled a part of it. Its calls get their own outcomes.
+    Interrupted(u64),
     /// This batch has not reached its actor, and may be sent again.
     Retry(u64),
     /// This batch has not reached its actor, and must not be sent again.
@@ -143,7 +145,7 @@ impl Response {
             Self::Reply(_, Ok(reply)) => OVERHEAD + reply.len(),
             Self::Unknown { ids, .. } => OVERHEAD + 9 * ids.len(),
             Self::Reply(_, Err(_)) | Self::Rejected(..) => 16 * OVERHEAD,
-            Self::Handled(_) | Self::Retry(_) => OVERHEAD,
+            Self::Handled(_) | Self::Interrupted(_) | Self::Retry(_) => OVERHEAD,
         }
     }
 }

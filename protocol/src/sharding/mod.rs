@@ -15,11 +15,11 @@
 //!
 //! # Invariants
 //!
-//! * A key has at most one running actor. A host releases a shard only when all its actors have stopped (H14 in
+//! * A key has at most one running actor. A host releases a shard only when all its actors have stopped (H15 in
 //!   `docs/internals/rules.md`).
 //! * The messages of one sender to one key are handled in order. A host refuses a batch that a later batch or question
-//!   of the same sender has overtaken (H15).
-//! * A message is handled at most once. A batch is sent again only if it certainly has not reached its actor (H16).
+//!   of the same sender has overtaken (H16).
+//! * A message is handled at most once. A batch is sent again only if it certainly has not reached its actor (H17).
 
 mod host;
 mod message;

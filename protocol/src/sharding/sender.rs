@@ -139,6 +139,12 @@ impl Sender {
         key.map_or(!self.lanes.is_empty(), |key| self.lanes.contains_key(key))
     }
 
+    /// Returns true if the kind is known to have no host.
+    #[must_use]
+    pub fn has_no_host(&self) -> bool {
+        self.placement.as_ref().is_some_and(|placement| placement.holders.is_empty())
+    }
+
     /// Accepts a message, and returns its id. The caller has checked [`has_room`](Self::has_room).
     pub fn submit(
         &mut self,
@@ -221,6 +227,15 @@ impl Sender {
         match response {
             Response::Handled(id) => {
                 if let Some(flight) = debts.batches.remove(&id) {
+                    self.land(now, flight, orders);
+                }
+            }
+            Response::Interrupted(id) => {
+                if let Some(flight) = debts.batches.remove(&id) {
+                    let casts = flight.messages.iter().filter(|it| !it.message.is_call);
+                    orders.extend(casts.map(|cast| SenderOrder::Failed(cast.message.id, Failure::Unknown)));
+                    // An actor that keeps failing should take as few messages with it as possible.
+                    self.lanes.entry(flight.key.clone()).and_modify(|lane| lane.batch_len = 0);
                     self.land(now, flight, orders);
                 }
             }
@@ -326,8 +341,7 @@ impl Sender {
     }
 
     fn expire_waiting(&mut self, now: Nanos, orders: &mut Orders) {
-        let has_no_host = self.placement.as_ref().is_some_and(|placement| placement.holders.is_empty());
-        let why = if has_no_host { Failure::NoHost } else { Failure::Expired };
+        let why = if self.has_no_host() { Failure::NoHost } else { Failure::Expired };
         self.lanes.retain(|key, lane| {
             let is_moving = lane.is_in_flight || lane.landed.is_some_and(|at| now.since(at) < CAST_TIMEOUT);
             lane.waiting.retain(|Buffered { message, deadline }| {

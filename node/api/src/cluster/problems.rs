@@ -111,7 +111,7 @@ words! {
         /// A hook has failed, so a failure may have gone unreported. The subject is the hook's schedule or job, or
         /// otherwise its task type.
         FailedHook = "failed-hook",
-        /// The dead-letter queue is not empty: tasks have failed permanently or were lost, and have not been replayed.
+        /// Tasks have failed permanently or were lost within their retention period, and have not been replayed.
         DeadTasks = "dead-tasks",
         /// Tasks wait for an operator, because they may have run before a restore or a recovery.
         HeldTasks = "held-tasks",

@@ -232,6 +232,10 @@ impl Hosted {
     }
 
     async fn join(&self, client: &Client, node: &Arc<str>, signals: &Arc<Signals>) -> Result<(Member, Inputs), Error> {
+        #[cfg(feature = "ractor-0-16")]
+        if matches!(self.driver, Driver::Links(_)) && client.backend().router().is_none() {
+            return Err(super::sharded::no_links());
+        }
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
         let session = if self.fast_release { opening.fast_release() } else { opening }.await?;
         if !signals.joined.is_cancelled() {

@@ -68,7 +68,7 @@ fn response(response: Response) -> HostOrder {
 }
 
 #[test]
-fn h14_a_shard_is_released_after_its_actors_have_handled_their_batches_and_stopped() {
+fn h15_a_shard_is_released_after_its_actors_have_handled_their_batches_and_stopped() {
     let (mut script, key) = (Script::new(SETTINGS), Arc::<str>::from("a"));
     let batch = script.batch("a");
     let Batch { id, fence, .. } = batch;
@@ -82,7 +82,7 @@ fn h14_a_shard_is_released_after_its_actors_have_handled_their_batches_and_stopp
 }
 
 #[test]
-fn h15_a_batch_that_its_question_has_overtaken_is_refused() {
+fn h16_a_batch_that_its_question_has_overtaken_is_refused() {
     let mut script = Script::new(SETTINGS);
     let late = script.batch("a");
     let asked = script.tell_sender(SenderInput::Disconnected(address(script.session).node)).pop();
@@ -93,7 +93,7 @@ fn h15_a_batch_that_its_question_has_overtaken_is_refused() {
 }
 
 #[test]
-fn h16_only_a_refused_batch_is_sent_again() {
+fn h17_only_a_refused_batch_is_sent_again() {
     let mut script = Script::new(SETTINGS);
     let first = script.batch("a");
     assert_eq!(script.respond(Response::Retry(first.id)), []);
@@ -103,6 +103,31 @@ fn h16_only_a_refused_batch_is_sent_again() {
     let lost = script.respond(Response::Unknown { question: second.id + 1, ids: vec![second.id] });
     assert_eq!(lost, [SenderOrder::Failed(first.messages[0].id, Failure::Unknown)]);
     assert!(!script.sender.has_messages(None));
+}
+
+#[test]
+fn an_actor_that_holds_up_its_shard_is_killed_after_the_stop_timeout() {
+    let mut script = Script::new(SETTINGS);
+    let stuck = script.batch("a");
+    script.deliver(&stuck);
+    script.cluster.change(script.session, ShardAction::Drain);
+    script.show_holding();
+    for (waited, orders) in
+        [(SETTINGS.stop_timeout / 2, vec![]), (SETTINGS.stop_timeout, vec![HostOrder::Kill("a".into())])]
+    {
+        script.host.step(NOW + waited, HostInput::Tick);
+        assert_eq!(script.host.take_orders(), orders);
+    }
+}
+
+#[test]
+fn an_actor_that_fails_takes_one_batch_with_it_and_then_single_messages() {
+    let mut script = Script::new(SETTINGS);
+    let first = script.batch("a");
+    (0..20).for_each(|_| assert_eq!(script.submit("a", 0), []));
+    let orders = script.respond(Response::Interrupted(first.id));
+    let [lost, SenderOrder::Send(_, Request::Deliver(next))] = &orders[..] else { panic!("{orders:?}") };
+    assert_eq!((lost, next.messages.len()), (&SenderOrder::Failed(first.messages[0].id, Failure::Unknown), 1));
 }
 
 #[test]

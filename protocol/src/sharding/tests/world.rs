@@ -238,6 +238,7 @@ impl World {
                     self.at(done, Event::Handle(session, from, batch));
                 }
                 HostOrder::Stop(key) => self.after(150, Event::Input(session, HostInput::Stopped(key))),
+                HostOrder::Kill(key) => unreachable!("the actor {key} has had time to stop"),
                 HostOrder::Release(fences) => self.after(20, Event::Release(session, ShardAction::Release(fences))),
                 HostOrder::Respond(to, responses) => self.send(address(session), to, Frame::Responses(responses)),
             }
@@ -385,8 +386,13 @@ fn check(holds: bool, law: Law) -> Result<(), Law> {
     if holds { Ok(()) } else { Err(law) }
 }
 
-pub(super) const SETTINGS: HostSettings =
-    HostSettings { shards: 4, version: 0, idle_timeout: Duration::from_millis(200), max_actors: 100 };
+pub(super) const SETTINGS: HostSettings = HostSettings {
+    shards: 4,
+    version: 0,
+    idle_timeout: Duration::from_millis(200),
+    stop_timeout: TIMEOUT,
+    max_actors: 100,
+};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 

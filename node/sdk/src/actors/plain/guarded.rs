@@ -38,6 +38,7 @@ pub(in crate::actors) struct Life {
     failure: Mutex<Option<String>>,
     /// True if the instance takes no more messages. ractor drops the mailbox before it changes the actor's status.
     is_ending: AtomicBool,
+    has_started: AtomicBool,
 }
 
 /// Calls the application's closure, and returns its actor under a guard.
@@ -72,6 +73,11 @@ impl Life {
     /// Returns the error that has ended the instance. It waits for the present callback, which may be unwinding.
     pub(in crate::actors) async fn failure(&self) -> Option<String> {
         self.failure.lock().await.clone()
+    }
+
+    /// Returns true if the instance has come so far as to take messages.
+    pub(in crate::actors) fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Acquire)
     }
 
     pub(in crate::actors) fn is_ending(&self) -> bool {
@@ -144,12 +150,16 @@ impl<A: Actor> Actor for Guarded<A> {
     }
 
     async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
-        self.guard(async { self.actor.post_start(myself, state).await }).await.map(|()| self.life.started.notify_one())
+        self.guard(async { self.actor.post_start(myself, state).await }).await?;
+        self.life.has_started.store(true, Ordering::Release);
+        self.life.started.notify_one();
+        Ok(())
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
         self.end();
-        // While the whole cluster shuts down, no session is renewed, but no successor can start either.
+        // While the whole cluster shuts down, no session is renewed, but no successor can start either until
+        // the other voters return.
         let is_last = || self.member.signals.no_quorum.is_cancelled();
         self.guard_unless(is_last, async { self.actor.post_stop(myself, state).await }).await
     }

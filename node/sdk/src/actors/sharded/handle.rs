@@ -87,6 +87,17 @@ impl Client {
     }
 }
 
+/// Waits until a node's client has delivered its buffered messages, or until `give_up` resolves.
+pub async fn flush_all(client: &Client, give_up: impl Future) {
+    let kinds = Vec::from_iter(client.sharded_kinds().lock().unwrap_or_else(PoisonError::into_inner).values().cloned());
+    tokio::select! {
+        biased;
+        _ = futures_util::future::join_all(kinds.iter().map(|kind| kind.outgoing.flush_if_hosted())) => {}
+        _ = give_up => {}
+    }
+    kinds.iter().for_each(|kind| kind.outgoing.warn_of_rest());
+}
+
 impl<M: Message> ShardedActors<M> {
     /// Returns a reference to the actor with this key, for ractor's `call!` and `cast!`. It stays valid when the actor
     /// moves or stops.
@@ -135,8 +146,8 @@ impl<M: Message> ShardedActors<M> {
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
     }
 
-    /// Waits until all buffered messages of this client for this kind are handled or have failed. Call it before the
-    /// process ends. It does not wait for messages that are still in the mailbox of a [reference](Self::actor).
+    /// Waits until all buffered messages of this client for this kind are handled or have failed. `Node::shutdown`
+    /// does so, too. It does not wait for messages that are still in the mailbox of a [reference](Self::actor).
     pub async fn flush(&self) {
         self.kind.outgoing.flush(None).await;
     }

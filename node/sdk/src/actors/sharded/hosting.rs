@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::router::{Deliveries, Delivery, Port};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use protocol::client::{Consistency, Work};
@@ -142,9 +142,11 @@ impl Driver {
         // If an operator has ended the session, actors still run, and the shards have other holders.
         self.instances.clear();
         self.step(HostInput::Close);
+        // The router bounces all further requests.
+        deliveries.close();
+        std::iter::from_fn(|| deliveries.try_recv().ok()).for_each(|delivery| self.receive(delivery));
         let last_responses = async {
             loop {
-                std::iter::from_fn(|| deliveries.try_recv().ok()).for_each(|delivery| self.receive(delivery));
                 self.carry_out();
                 if !self.host.owes_responses() {
                     return;
@@ -181,6 +183,7 @@ impl Driver {
                 HostOrder::Start(key, fence) => self.start(key, fence),
                 HostOrder::Pass(from, batch) => self.pass(from, batch),
                 HostOrder::Stop(key) => self.stop(&key),
+                HostOrder::Kill(key) => self.kill(&key),
                 HostOrder::Release(fences) => {
                     let member = self.member.clone();
                     self.releases
@@ -200,8 +203,15 @@ impl Driver {
                 (Instance { actor: None, life: Arc::new(Life::failed(why)) }, async {}.boxed())
             }
         };
+        let life = instance.life.clone();
         self.instances.insert(key.clone(), instance);
-        self.pending.push(end.map(|()| HostInput::Stopped(key)).boxed());
+        self.pending.push(Box::pin(async move {
+            end.await;
+            if !life.has_started() {
+                tokio::time::sleep(RESTART_DELAY).await;
+            }
+            HostInput::Stopped(key)
+        }));
     }
 
     fn pass(&mut self, from: Endpoint, batch: Batch) {
@@ -209,32 +219,48 @@ impl Driver {
             return self.pending.push(async move { HostInput::Returned(from, batch) }.boxed());
         };
         let mut unreadable = None;
-        for message in batch.messages {
+        for message in &batch.messages {
             let (port, reply) = message.is_call.then(oneshot::channel).unzip();
+            let id = message.id;
             let passed = actor.as_ref().map_or(Ok(()), |it| self.code.pass(it, &message.body, port.map(Into::into)));
             unreadable = passed.clone().err().or(unreadable);
             if let Some(reply) = reply {
                 let outcome =
                     life.clone().reply(passed, reply).map(|reply| within_limit(reply).map_err(Failure::Actor));
-                self.pending.push(outcome.map(move |outcome| HostInput::Replied(from, message.id, outcome)).boxed());
+                self.pending.push(outcome.map(move |outcome| HostInput::Replied(from, id, outcome)).boxed());
             }
         }
         if let Some(why) = unreadable {
             tracing::warn!(kind = &*self.member.kind.name, key = ?batch.key, %why, "a message is dropped");
         }
-        let handled = actor.as_ref().and_then(|actor| self.code.handled(actor));
-        let handled = futures_util::future::OptionFuture::from(handled);
-        self.pending.push(handled.map(move |_| HostInput::Handled(from, batch.id)).boxed());
+        let (handled, life) = (actor.as_ref().and_then(|actor| self.code.handled(actor)), life.clone());
+        let is_observable = handled.is_some() || actor.is_none();
+        self.pending.push(Box::pin(async move {
+            OptionFuture::from(handled).await;
+            if is_observable && !life.has_started() && batch.messages.iter().all(|message| !message.is_call) {
+                // The messages can wait for a better time. A caller wants to know the reason instead.
+                HostInput::Returned(from, batch)
+            } else if is_observable && (life.is_ending() || !life.has_started()) {
+                HostInput::Interrupted(from, batch.id)
+            } else {
+                HostInput::Handled(from, batch.id)
+            }
+        }));
     }
 
-    fn stop(&self, key: &str) {
-        let Some(actor) = self.instances.get(key).and_then(|instance| instance.actor.as_ref()) else { return };
-        // A draining actor fails when it sends itself a message. So it is drained only if its mailbox may have ours.
-        if self.code.handled(actor).is_some() {
+    fn stop(&mut self, key: &str) {
+        let Some(actor) = self.instances.get(key).and_then(|instance| instance.actor.clone()) else { return };
+        // A draining actor fails when it sends itself a message, so it is drained only if there is no other way.
+        let Some(handled) = self.code.handled(&actor) else { return drop(actor.drain()) };
+        self.pending.push(Box::pin(handled.map(move |_| {
             actor.stop(None);
-        } else {
-            let _ = actor.drain();
-        }
+            HostInput::Tick
+        })));
+    }
+
+    fn kill(&self, key: &str) {
+        tracing::warn!(kind = &*self.member.kind.name, ?key, "a sharded actor has not stopped in time, and is killed");
+        self.instances.get(key).into_iter().flat_map(|instance| &instance.actor).for_each(ActorCell::kill);
     }
 }
 
@@ -256,6 +282,9 @@ fn within_limit(reply: Result<bytes::Bytes, ActorFailure>) -> Result<bytes::Byte
         reply => Err(ActorFailure::Failed(format!("its reply has {} bytes, but may have {MESSAGE_MAX}", reply.len()))),
     }
 }
+
+/// The time after a failed start for which the messages for its key are refused.
+const RESTART_DELAY: Duration = Duration::from_millis(250);
 
 /// The time to wait for replies after the last actor has stopped.
 const LAST_REPLIES: Duration = Duration::from_secs(1);

@@ -10,6 +10,7 @@ mod reference;
 mod spec;
 
 pub(crate) use handle::Kinds;
-pub use handle::ShardedActors;
+pub use handle::{ShardedActors, flush_all};
 pub use hosting::hosted;
+pub(super) use outgoing::no_links;
 pub use spec::Sharded;

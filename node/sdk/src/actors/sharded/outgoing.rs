@@ -14,7 +14,7 @@ use actors::router::{Deliveries, Delivery, Port};
 use bytes::Bytes;
 use protocol::SessionId;
 use protocol::sharding::{CAST_TIMEOUT, Endpoint, Failure, Frame, Placement, Sender, SenderInput, SenderOrder};
-use protocol::state::{ActorFailure, SetId, ShardSet};
+use protocol::state::{SetId, ShardSet};
 use tokio::sync::{Notify, oneshot};
 
 use super::Sharded;
@@ -76,6 +76,21 @@ impl Outgoing {
     /// Waits until the messages for this key, or for all keys, are handled or have failed.
     pub(super) async fn flush(&self, key: Option<&str>) {
         self.until(|sender| !sender.has_messages(key)).await;
+    }
+
+    /// Waits like [`flush`](Self::flush) for all keys, but not for a kind without hosts.
+    pub(super) async fn flush_if_hosted(&self) {
+        self.until(|sender| !sender.has_messages(None) || sender.has_no_host()).await;
+    }
+
+    /// Logs a warning if messages are left.
+    pub(super) fn warn_of_rest(&self) {
+        if self.lock().sender.has_messages(None) {
+            tracing::warn!(
+                kind = &*self.set.name,
+                "this node stops with messages that sharded actors have not handled"
+            );
+        }
     }
 
     /// Accepts a message. It fails if it cannot be sent within the timeout.
@@ -252,8 +267,8 @@ async fn host_of(client: &Client, session: SessionId) -> Result<(SessionId, Opti
     Ok((session, found.and_then(|view| view.about.host).map(|host| Endpoint { node: host.node, port: session.0 })))
 }
 
-pub(super) fn no_links() -> Error {
-    Error::Actor(ActorFailure::Failed("this client has no links to nodes, so it cannot reach sharded actors".into()))
+pub(in crate::actors) fn no_links() -> Error {
+    Error::Denied("sharded actors need the secret of the cluster, which this client or worker does not have".into())
 }
 
 /// The longest wait for a reply.

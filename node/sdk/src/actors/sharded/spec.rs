@@ -16,7 +16,7 @@ use protocol::state::{SetId, SetPurpose};
 /// ```
 ///
 /// A string converts into a kind with the default settings. The name is also the name of the kind's
-/// [set of shards](crate::coordination::shards::Shards), which `tenure shards` and the web UI show.
+/// set of shards, which `tenure shards` and the web UI show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[must_use]
@@ -43,6 +43,13 @@ impl Sharded {
     /// sends to its own `ActorRef` do not count. With [`Duration::MAX`], it runs until its shard moves.
     pub const fn idle_timeout(mut self, timeout: Duration) -> Self {
         self.settings.idle_timeout = timeout;
+        self
+    }
+
+    /// Sets the time that an actor has to finish its messages and run `post_stop`, by default 30 seconds. After it, the
+    /// actor is killed, because the other actors of its shard cannot start on their next node before it has ended.
+    pub const fn stop_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.stop_timeout = timeout;
         self
     }
 
@@ -83,5 +90,10 @@ impl From<String> for Sharded {
     }
 }
 
-const DEFAULTS: HostSettings =
-    HostSettings { shards: 256, version: 0, idle_timeout: Duration::from_secs(120), max_actors: 1_000_000 };
+const DEFAULTS: HostSettings = HostSettings {
+    shards: 256,
+    version: 0,
+    idle_timeout: Duration::from_secs(120),
+    stop_timeout: Duration::from_secs(30),
+    max_actors: 1_000_000,
+};
