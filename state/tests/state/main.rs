@@ -3,6 +3,7 @@
 mod actors;
 mod edges;
 mod effects;
+mod former_voters;
 mod image;
 mod joins;
 mod keys;
