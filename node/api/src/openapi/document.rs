@@ -137,4 +137,4 @@ const STALE: &str = "Reads from the local state of the node, even without a quor
     `X-Stale` and the field `stale`.";
 
 const TOKEN: &str =
-    "A token from `tenure token new`. Required beyond loopback, and if the node runs with `--require-token`.";
+    "A token from `tenure token new`. Required beyond loopback, and with `tenure node --require-token`.";
