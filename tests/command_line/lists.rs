@@ -126,7 +126,7 @@ fn conditions_spare_hooks_and_undo_tasks() {
     cluster.ended(&cluster.submit(NewTask { retries: Some(0), ..shell(&script) }));
     cluster.until("the undo task exists", || lines(&cluster, "ps -o name").len() == 2);
     let answer = ask(&cluster, &["cancel", "--all"]);
-    assert!(out(&answer) == "cancelled tasks: 0" && err(&answer).contains("go on: 2"), "{answer:?}");
+    assert!(out(&answer) == "cancelled tasks: 0" && err(&answer).contains("were not cancelled: 2"), "{answer:?}");
     lines(&cluster, &format!("cancel {}", lines(&cluster, "ps -o name").join(" ")));
 }
 

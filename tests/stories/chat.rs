@@ -2,7 +2,6 @@
 //! restarted one by one, killed and frozen. The transcript then shows if the promises of sharded actors were kept.
 
 #[path = "../../examples/chat/room.rs"]
-#[expect(dead_code, reason = "the test only sends messages")]
 mod room;
 
 use std::collections::HashMap;

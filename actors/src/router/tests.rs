@@ -80,7 +80,9 @@ async fn a_relay_bounces_what_a_host_that_reads_nothing_leaves_in_its_queue() {
     let [host, _relay, sender] = chain([Role::Node; 3]).await;
     let ((host, _unread), (sender, mut responses)) = (host.router.open(1), sender.router.open(2));
     (1..=20).for_each(|id| sender.send(host.address, request(id, 1 << 20)));
-    assert_eq!(next(&mut responses).await.1, Frame::Responses(vec![Response::Retry(10)]));
+    // The host's window and the relay's queue take about ten. The exact number depends on when the first frames leave.
+    let (_, first) = next(&mut responses).await;
+    assert!(matches!(&first, Frame::Responses(all) if matches!(all[..], [Response::Retry(9..=12)])), "{first:?}");
 }
 
 #[tokio::test]

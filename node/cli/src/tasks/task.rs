@@ -393,7 +393,7 @@ mod tests {
         let budget = Budget { retries: 3, failures: 4, backoff_ms: 1_000, worker_deaths: 1, worker_deaths_max: 3 };
         let pause = "the first after 1s and each later retry after twice the previous delay";
         assert_eq!(budget_in_words(&budget, None), format!("retries: 3 of 3 used, {pause}; dead workers: 1 of 3"));
-        assert!(budget_in_words(&budget, Some(5_000)).contains("time, up to 5s;"));
+        assert!(budget_in_words(&budget, Some(5_000)).contains("delay, up to 5s;"));
         assert!(budget_in_words(&Budget { worker_deaths: 4, ..budget }, None).ends_with("dead workers: 4"));
         let endless = Budget { retries: u32::MAX, ..budget };
         assert!(budget_in_words(&endless, None).starts_with("retries: 4 used, without limit, the first"));
