@@ -9,8 +9,6 @@ mod joins;
 mod keys;
 mod life;
 mod naive;
-mod naive_keys;
-mod naive_rights;
 mod naive_tree;
 mod pauses;
 mod permits;

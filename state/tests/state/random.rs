@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::naive::rights::NaiveClaim;
 use super::naive::{Fate, Naive};
-use super::naive_rights::NaiveClaim;
 use super::*;
+use state::coverage::sized;
 use state::dice::Dice;
 use state::types::{Attempt, ClaimId, Fence};
 use state::version::Build;
@@ -32,7 +33,7 @@ fn the_state_answers_like_its_naive_twin() {
 #[test]
 fn replaying_any_part_of_the_log_gives_the_same_state() {
     // The commands are encoded and decoded, as they are on another node and after a restart (I12).
-    for seed in SEEDS.take(50) {
+    for seed in SEEDS.take(sized(15, 50)) {
         let mut run = Run::new(seed);
         let mut replica = State::default();
         let mut copy = State::default();

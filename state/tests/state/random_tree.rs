@@ -6,16 +6,16 @@ use super::naive_tree::{Applied, NaiveTree};
 use super::random::Chance;
 use super::tree::{ada, batch, connect};
 use super::*;
+use state::coverage::sized;
 use state::types::UnixTime;
 use state::wire;
 
-const SEEDS: u64 = 150;
 const COMMANDS: usize = 200;
 
 #[test]
 fn the_tree_answers_like_its_naive_twin() {
     let mut faults = BTreeSet::new();
-    for seed in 0..SEEDS {
+    for seed in 0..sized(50, 150) {
         let mut run = Run::new(seed);
         // These keys are older than the root.
         let plain = run.chance.below(3) * 6;

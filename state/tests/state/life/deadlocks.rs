@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use state::coverage::sized;
 use state::dice::Dice;
 
 /// Returns a cluster with the limits `one` and `two`, which let so many tasks run at once.
@@ -115,7 +116,8 @@ fn a_prefix_learns_of_its_own_task_behind_the_deadlock_of_another() {
 #[test]
 fn a_reported_deadlock_lasts_and_work_that_has_stopped_is_reported() {
     let mut stopped = 0;
-    for seed in 0..300 {
+    let (seeds, some) = sized((90, 15..75), (300, 50..250));
+    for seed in 0..seeds {
         let (mut world, mut dice) = (limited(), Dice(seed));
         let mut open = Vec::new();
         for _ in 0..8 {
@@ -146,5 +148,5 @@ fn a_reported_deadlock_lasts_and_work_that_has_stopped_is_reported() {
         assert_eq!(world.causes().is_empty(), open.is_empty(), "seed {seed}: {open:?} are left");
         stopped += u32::from(!open.is_empty());
     }
-    assert!((50..250).contains(&stopped), "{stopped}");
+    assert!(some.contains(&stopped), "{stopped}");
 }

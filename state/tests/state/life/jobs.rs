@@ -2,6 +2,7 @@
 
 use super::deadlocks::{limited, under};
 use super::*;
+use state::coverage::sized;
 use state::dice::Dice;
 
 impl World {
@@ -87,7 +88,7 @@ fn any_job_under_limits_ends_and_takes_no_permits_beyond_its_room() {
         plan.limits.one_per = (dice.below(3) == 0).then(|| "k".into());
         plan
     };
-    for seed in 0..30 {
+    for seed in 0..sized(8, 30) {
         let (mut world, mut dice, mut running) = (limited(), Dice(seed), Vec::<(TaskId, Fence)>::new());
         world.start_job(at_most(1), (0..12).map(|_| draw(&mut dice)).collect());
         for _ in 0..6 {

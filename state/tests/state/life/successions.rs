@@ -6,19 +6,21 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use state::coverage::sized;
 use state::dice::Dice;
 use state::types::Fence;
 
 #[test]
 fn no_work_runs_twice_in_a_cluster_and_its_successors() {
     let (mut released, mut dropped) = (0, 0);
-    for seed in 0..120 {
+    let (seeds, least) = sized((36, 15), (120, 50));
+    for seed in 0..seeds {
         let mut succession = Succession::new(seed);
         (0..120).for_each(|_| succession.step());
         succession.finish();
         (released, dropped) = (released + succession.released, dropped + succession.dropped);
     }
-    assert!(released > 50 && dropped > 50, "only {released} were released and {dropped} dropped");
+    assert!(released > least && dropped > least, "only {released} were released and {dropped} dropped");
 }
 
 /// A cluster, and the facts that outlast it.

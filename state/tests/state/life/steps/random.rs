@@ -4,11 +4,12 @@
 
 use super::*;
 use state::bounds::{MIN_KEEP, NEED_BYTES};
+use state::coverage::sized;
 use state::dice::Dice;
 
 #[test]
 fn no_order_of_operations_breaks_an_index_or_leaves_a_row() {
-    for seed in 0..40 {
+    for seed in 0..sized(10, 40) {
         let (mut world, dice) = (limited(), &mut Dice(seed));
         let empty = world.state.parts().tasks.bytes();
         (0..200).for_each(|_| act(&mut world, dice));

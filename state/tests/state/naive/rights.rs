@@ -2,40 +2,40 @@
 
 use bytes::Bytes;
 
-use super::naive::{Naive, Outcomes};
+use super::{Naive, Outcomes};
 use state::bounds::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
 use state::types::*;
 use state::*;
 
 /// All rights and counters.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct NaiveRights {
-    pub(super) claims: Vec<NaiveClaim>,
+pub(crate) struct NaiveRights {
+    pub(crate) claims: Vec<NaiveClaim>,
     items: Vec<(RightId, Item)>,
     settled: Vec<(RightId, Bytes)>,
     modified: Vec<(RightId, u64)>,
     counters: Vec<(String, Counted)>,
-    pub(super) marks: Vec<(String, String, Counted, ClusterTime)>,
+    pub(crate) marks: Vec<(String, String, Counted, ClusterTime)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct NaiveClaim {
-    pub(super) id: ClaimId,
-    pub(super) right: RightId,
-    pub(super) session: SessionId,
+pub(crate) struct NaiveClaim {
+    pub(crate) id: ClaimId,
+    pub(crate) right: RightId,
+    pub(crate) session: SessionId,
     mode: Mode,
     value: Bytes,
-    pub(super) held: Option<Grant>,
+    pub(crate) held: Option<Grant>,
 }
 
 impl NaiveRights {
-    pub(super) fn in_use(&self) -> u64 {
+    pub(crate) fn in_use(&self) -> u64 {
         self.modified.len() as u64
     }
 }
 
 impl Naive {
-    pub(super) fn right(&mut self, operation: &RightOperation) -> Outcomes {
+    pub(crate) fn right(&mut self, operation: &RightOperation) -> Outcomes {
         let right = operation.right();
         check_key(&right.name)?;
         let revision = Revision(self.revision + 1);
@@ -180,7 +180,7 @@ impl Naive {
     }
 
     /// Ends all claims of a session that has ended under the newest revision.
-    pub(super) fn end_claims(&mut self, session: SessionId) {
+    pub(crate) fn end_claims(&mut self, session: SessionId) {
         let gone: Vec<_> =
             self.content.rights.claims.iter().filter(|claim| claim.session == session).cloned().collect();
         self.rights().claims.retain(|claim| claim.session != session);
@@ -204,7 +204,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn increase(&mut self, counter: &str, by: i64, revision: Revision) -> Result<Counted, Refused> {
+    pub(crate) fn increase(&mut self, counter: &str, by: i64, revision: Revision) -> Result<Counted, Refused> {
         let Some(value) = self.counter(counter).value.checked_add(by) else {
             return Err(Refused::Invalid("the sum leaves the range of 64-bit integers: nothing was added".into()));
         };
@@ -215,7 +215,7 @@ impl Naive {
         Ok(counted)
     }
 
-    pub(super) fn count(&mut self, operation: &CounterOperation) -> Outcomes {
+    pub(crate) fn count(&mut self, operation: &CounterOperation) -> Outcomes {
         let (CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) = operation;
         let CounterOperation::Add(Add { by, once, .. }) = operation else {
             let known = self.content.rights.counters.iter().any(|(name, _)| **name == **counter);
@@ -240,12 +240,12 @@ impl Naive {
         Ok(Answer::Counted(counted))
     }
 
-    pub(super) fn counter(&self, counter: &str) -> Counted {
+    pub(crate) fn counter(&self, counter: &str) -> Counted {
         let found = self.content.rights.counters.iter().find(|(name, _)| name == counter);
         found.map_or(Counted::default(), |(_, counted)| *counted)
     }
 
-    pub(super) fn right_view(&self, right: &RightId) -> RightView {
+    pub(crate) fn right_view(&self, right: &RightId) -> RightView {
         let rights = &self.content.rights;
         let of = || rights.claims.iter().filter(|claim| claim.right == *right);
         let mut holders: Vec<Holder> = of()
@@ -267,7 +267,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn claim_state(&self, right: &RightId, id: ClaimId) -> ClaimState {
+    pub(crate) fn claim_state(&self, right: &RightId, id: ClaimId) -> ClaimState {
         match (self.named(right, id), self.outcome(right)) {
             (Some(NaiveClaim { held: Some(grant), .. }), _) => ClaimState::Held(grant.clone()),
             (Some(_), _) => ClaimState::Waiting,
@@ -276,7 +276,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn ended(&self, session: SessionId, claims: &[ClaimId]) -> Vec<ClaimId> {
+    pub(crate) fn ended(&self, session: SessionId, claims: &[ClaimId]) -> Vec<ClaimId> {
         let stands =
             |id: &ClaimId| self.content.rights.claims.iter().any(|claim| (claim.id, claim.session) == (*id, session));
         claims.iter().copied().filter(|claim| !stands(claim)).collect()

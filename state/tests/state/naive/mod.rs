@@ -4,11 +4,14 @@
 //! never removes a line of history or an attempt. It compares the content with a copy to find out whether a command
 //! changed anything. Only the limits on stored data and the computation of retry delays are shared with the real state.
 
+mod keys;
+pub mod rights;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::naive_rights::NaiveRights;
+use self::rights::NaiveRights;
 use state::bounds::{check_batch, check_offer, check_ttl};
 use state::types::*;
 use state::version::Version;

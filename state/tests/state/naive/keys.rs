@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::naive::Naive;
+use super::Naive;
 use state::bounds::{check_key, check_size};
 use state::types::*;
 use state::wire::MAX_VALUE;
 use state::*;
 
 impl Naive {
-    pub(super) fn put(&mut self, put: &Put) -> Result<Answer, Refused> {
+    pub(crate) fn put(&mut self, put: &Put) -> Result<Answer, Refused> {
         let revision = Revision(self.revision + 1);
         let key = self.put_at(put, revision)?;
         self.revision += 1;
@@ -19,14 +19,14 @@ impl Naive {
         Ok(Answer::Written(revision))
     }
 
-    pub(super) fn delete(&mut self, delete: &Delete) -> Result<Answer, Refused> {
+    pub(crate) fn delete(&mut self, delete: &Delete) -> Result<Answer, Refused> {
         let revision = Revision(self.revision + 1);
         self.delete_at(delete, revision)?;
         self.revision += 1;
         Ok(Answer::Written(revision))
     }
 
-    pub(super) fn transact(&mut self, transaction: &Transaction) -> Result<Answer, Refused> {
+    pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<Answer, Refused> {
         let before = self.clone();
         let revision = Revision(self.revision + 1);
         for branch in [&transaction.then, &transaction.or_else] {
@@ -68,7 +68,7 @@ impl Naive {
     }
 
     /// Applies all effects of a result, or returns the reason why none was applied.
-    pub(super) fn write_all(&mut self, effects: &[TaskEffect]) -> Result<(), String> {
+    pub(crate) fn write_all(&mut self, effects: &[TaskEffect]) -> Result<(), String> {
         let mut seen = Vec::new();
         for key in effects.iter().filter_map(TaskEffect::key) {
             if seen.contains(&key) {
@@ -146,7 +146,7 @@ impl Naive {
     }
 
     /// Removes expired keys one by one, in the order of their expiry.
-    pub(super) fn expire_keys(&mut self, time: ClusterTime) {
+    pub(crate) fn expire_keys(&mut self, time: ClusterTime) {
         let mut due: Vec<_> =
             self.content.keys.iter().filter_map(|(key, value)| Some((value.expires?, key.clone()))).collect();
         due.sort();
@@ -156,7 +156,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn end_keys_of(&mut self, session: SessionId, revision: Revision) {
+    pub(crate) fn end_keys_of(&mut self, session: SessionId, revision: Revision) {
         let mut keys: Vec<_> = self.content.keys.iter().filter(|(_, value)| value.owner == Some(session)).collect();
         keys.sort_by_key(|(key, _)| key.clone());
         for key in keys.into_iter().map(|(key, _)| key.clone()).collect::<Vec<_>>() {
@@ -164,7 +164,7 @@ impl Naive {
         }
     }
 
-    pub(super) fn page(&self, list: &List) -> Answer {
+    pub(crate) fn page(&self, list: &List) -> Answer {
         let mut entries = self.content.keys.clone();
         entries.sort_by_key(|(key, _)| key.clone());
         entries.retain(|(key, _)| key.starts_with(&list.prefix) && (list.after.is_empty() || *key > list.after));
