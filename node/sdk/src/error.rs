@@ -170,8 +170,12 @@ pub enum Error {
     /// The step or the signal conflicts with a stored one, or exceeds a limit.
     #[error("{0}")]
     Step(StepRefusal),
-    /// The message has not reached its sharded actor, because the actor was busy, moving or out of reach.
-    #[error("the actor was busy, moving or out of reach for {waited:.1?}, so the message was not sent")]
+    /// The message has not reached its sharded actor, because the actor was busy, starting, moving or out of reach, or
+    /// because the cluster had no quorum.
+    #[error(
+        "the message was not sent within {waited:.1?}: its actor was busy, starting, moving or out of reach, or the \
+         cluster had no quorum (`tenure status` tells)"
+    )]
     ActorUnavailable {
         /// The time that the message waited.
         waited: Duration,

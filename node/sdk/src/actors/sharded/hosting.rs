@@ -205,8 +205,19 @@ impl Driver {
         };
         let life = instance.life.clone();
         self.instances.insert(key.clone(), instance);
+        let kind = self.member.kind.name.clone();
         self.pending.push(Box::pin(async move {
-            end.await;
+            let mut end = end;
+            if tokio::time::timeout(SLOW_START, &mut end).await.is_err() {
+                if !life.has_started() {
+                    tracing::warn!(
+                        kind = &*kind,
+                        ?key,
+                        "a sharded actor is still in `pre_start`, so its messages wait"
+                    );
+                }
+                end.await;
+            }
             if !life.has_started() {
                 tokio::time::sleep(RESTART_DELAY).await;
             }
@@ -264,6 +275,15 @@ impl Driver {
     }
 }
 
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if let Some(example) = self.instances.keys().next() {
+            let (kind, count) = (&*self.member.kind.name, self.instances.len());
+            tracing::warn!(kind, count, ?example, "sharded actors are killed before they have finished `post_stop`");
+        }
+    }
+}
+
 impl Instance {
     fn is_ending(&self) -> bool {
         self.life.is_ending() || self.actor.as_ref().is_some_and(|actor| actor.get_status() >= ActorStatus::Draining)
@@ -285,6 +305,9 @@ fn within_limit(reply: Result<bytes::Bytes, ActorFailure>) -> Result<bytes::Byte
 
 /// The time after a failed start for which the messages for its key are refused.
 const RESTART_DELAY: Duration = Duration::from_millis(250);
+
+/// A start that takes longer than this is logged.
+const SLOW_START: Duration = Duration::from_secs(10);
 
 /// The time to wait for replies after the last actor has stopped.
 const LAST_REPLIES: Duration = Duration::from_secs(1);

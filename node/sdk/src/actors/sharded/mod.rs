@@ -5,6 +5,7 @@
 
 mod handle;
 mod hosting;
+mod notices;
 mod outgoing;
 mod reference;
 mod spec;

@@ -16,8 +16,10 @@ use protocol::SessionId;
 use protocol::sharding::{CAST_TIMEOUT, Endpoint, Failure, Frame, Placement, Sender, SenderInput, SenderOrder};
 use protocol::state::{SetId, ShardSet};
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::Sharded;
+use super::notices::Notices;
 use crate::actors::plain::envelope;
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
@@ -34,6 +36,7 @@ pub(super) struct Outgoing {
     /// Notified when the sender has its first deadline after a time without messages.
     awake: Notify,
     dropped: AtomicU64,
+    notices: Mutex<Notices>,
 }
 
 struct State {
@@ -59,8 +62,8 @@ impl Outgoing {
         let port = rand::random_range(1 << 63..=u64::MAX);
         let (port, deliveries) = client.backend().router().ok_or_else(no_links)?.open(port);
         let state = Mutex::new(State { sender: Sender::new(version), callers: HashMap::new(), end: None });
-        let (progress, awake, dropped) = Default::default();
-        let outgoing = Arc::new(Self { set, version, port, state, progress, awake, dropped });
+        let (progress, awake, dropped, notices) = Default::default();
+        let outgoing = Arc::new(Self { set, version, port, state, progress, awake, dropped, notices });
         Ok((outgoing.clone(), outgoing.run(client.detached(), deliveries)))
     }
 
@@ -118,10 +121,10 @@ impl Outgoing {
         self.submit(key, body, port.map(Caller::Port), timeout)
     }
 
-    /// Counts a message whose sender cannot be told of its failure. The log gets fewer and fewer of them.
+    /// Counts a message whose sender cannot be told of its failure. The log gets one of them each second.
     pub(super) fn note_dropped(&self, why: impl FnOnce() -> Error) {
         let count = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
-        if count.is_power_of_two() {
+        if self.notices().is_drop_due(Instant::now()) {
             tracing::warn!(kind = &*self.set.name, why = %why(), count, "a message for a sharded actor is dropped");
         }
     }
@@ -232,7 +235,15 @@ impl Outgoing {
         inputs.into_iter().for_each(|input| state.sender.step(now, input, &mut orders));
         self.carry_out(&mut state, orders);
         self.progress.notify_waiters();
+        let is_waiting = state.sender.has_no_host() && state.sender.has_messages(None);
+        if self.notices().is_no_host_due(Instant::now(), is_waiting) {
+            tracing::warn!(kind = &*self.set.name, "messages wait, because no node hosts sharded actors of this kind");
+        }
         state.sender.next_deadline()
+    }
+
+    fn notices(&self) -> MutexGuard<'_, Notices> {
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The caller holds the lock, so requests leave in the order of their ids.
