@@ -1,6 +1,7 @@
 //! Story of the chat service in `examples/chat`. Two authors write to all rooms, while its three processes are
 //! restarted one by one, killed and frozen. The transcript then shows if the promises of sharded actors were kept.
 
+#[allow(dead_code, reason = "the test sends messages to the rooms, but hosts none")]
 #[path = "../../examples/chat/room.rs"]
 mod room;
 

@@ -14,7 +14,7 @@ mod compat;
 pub mod coordination;
 pub mod keys;
 pub mod shell;
-mod start;
+pub mod start;
 pub mod tasks;
 
 pub use start::{Running, Start, explain, top};

@@ -6,10 +6,15 @@
 use api::diagnostic::Diagnostic;
 use futures_util::future::LocalBoxFuture;
 
+use crate::access;
+use crate::actors;
+use crate::cluster;
+use crate::coordination;
+use crate::keys;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
+use crate::tasks;
 use crate::tasks::task_name::TaskName;
-use crate::{access, actors, cluster, coordination, keys, tasks};
 
 /// A command that runs until it has its exit code.
 pub type Running<'a> = LocalBoxFuture<'a, Result<Exit, Diagnostic>>;
@@ -24,8 +29,8 @@ pub trait Start {
 #[macro_export]
 macro_rules! commands {
     ($($arguments:ty => $run:path,)*) => {$(
-        impl $crate::Start for $arguments {
-            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::Running<'_> {
+        impl $crate::start::Start for $arguments {
+            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::start::Running<'_> {
                 Box::pin($run(self, frame))
             }
         }
