@@ -378,7 +378,7 @@ mod guides {
     #[cfg(feature = "ractor-0-16")]
     #[doc = include_str!("../../docs/guide/actors/sharded.md")]
     struct ShardedActors;
-    #[doc = include_str!("../../docs/guide/actors/choosing.md")]
+    #[doc = include_str!("../../docs/concepts/actors.md")]
     struct Choosing;
     #[doc = include_str!("../../docs/guide/tasks/steps.md")]
     struct Steps;
