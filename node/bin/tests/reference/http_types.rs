@@ -47,7 +47,7 @@ fn add_object(page: &mut Markdown, schema: &Value) {
 /// Returns a type in words. A named type is a link to its section in `page`.
 pub(super) fn type_name(schema: &Value, page: &str) -> String {
     if let Some((_, name)) = text(&schema["$ref"]).rsplit_once('/') {
-        return format!("[{name}]({page}#{})", name.to_lowercase());
+        return format!("[`{name}`]({page}#{})", name.to_lowercase());
     }
     if let Some(choices) = schema.get("anyOf").or(schema.get("oneOf")) {
         return joined(items(choices).map(|choice| type_name(choice, page)), " or ");
