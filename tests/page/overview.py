@@ -99,7 +99,7 @@ def kill_master(browser: Browser, master: Any) -> float:
     browser.open(f"http://{master['http']}/ui")
     browser.expect("★", within="#health")
     os.kill(master["pid"], signal.SIGKILL)
-    took = browser.wait("document.querySelector('#notice').innerText.includes('now reads from')", FAILOVER)
+    took = browser.wait("document.querySelector('#notice').innerText.includes('is reading from')", FAILOVER)
     browser.expect("★", within="#health")
     browser.wait("document.querySelectorAll('.term').length > 1")
     browser.expect(master["label"], within="#problems")

@@ -184,7 +184,7 @@ class Stops(RealCluster):
         self.begun("b")
         self.client.submit("gate", "c", one_per="key")
         task.cancel()
-        self.until(lambda: f"waits for {neighbour.id}#1" in self.tenure("task", "logs", task.id))
+        self.until(lambda: f"must wait for {neighbour.id}#1" in self.tenure("task", "logs", task.id))
         assert self.client.submit("pid").result(60) != pid and not (self.folder / "c").exists()
         self.open_gate()
         assert neighbour.result(60) == pid
