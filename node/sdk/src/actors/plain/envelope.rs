@@ -33,9 +33,13 @@ fn encode(message: Option<SerializedMessage>, version: u32, limit: usize) -> Res
     };
     // `Bytes` has the same encoding as `Vec<u8>`, but is copied in one piece.
     let envelope = (envelope.0, Bytes::from(envelope.1), envelope.2);
-    let body =
-        if version == 0 { wire::encode(&envelope, usize::MAX) } else { wire::encode(&(envelope, version), usize::MAX) };
-    let body = body.map_err(|error| Error::Codec(error.to_string()))?;
+    // Senders limit their buffers by the length of the messages, so a message must not take more memory than that.
+    let mut body = Vec::with_capacity(wire::encoded_len(&(&envelope, version)));
+    let encoded = match version {
+        0 => wire::encode_into(&envelope, &mut body, usize::MAX),
+        _ => wire::encode_into(&(envelope, version), &mut body, usize::MAX),
+    };
+    encoded.map_err(|error| Error::Codec(error.to_string()))?;
     if body.len() > limit {
         return Err(Error::TooLarge { len: body.len() as u64, limit: limit as u64 });
     }
@@ -116,5 +120,12 @@ mod tests {
         assert_eq!(open(&second, 2, None), Ok(258u16));
         assert_eq!(open::<u16>(&second, 0, None), Err(other_version(2, 0)));
         assert_eq!(open::<u16>(&plain, 2, None), Err(other_version(0, 2)));
+    }
+
+    #[test]
+    fn an_encoded_message_has_no_spare_capacity() {
+        let message = SerializedMessage::Cast { variant: "Say".into(), args: vec![7; 1024], metadata: None };
+        let body = Vec::from(encode(Some(message), 0, usize::MAX).unwrap().0);
+        assert!(body.capacity() <= body.len() + 1, "{} bytes take {}", body.len(), body.capacity());
     }
 }
