@@ -40,6 +40,7 @@ pub use connector::MemberUpdate;
 pub use election::{Inspection, KnownMaster};
 pub use fatal::{Fatal, panic_message};
 pub use join_names::JoinAddresses;
+pub use links::throttle::Throttle;
 #[doc(hidden)]
 pub use mailbox::gather_calls_of_this_thread;
 pub use node_runtime::{

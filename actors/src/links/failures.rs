@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use protocol::{Incarnation, NodeId};
 
 use super::{Closed, Peer};
+use crate::Throttle;
 
 /// A link that has failed several times in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,7 @@ struct Streak {
     count: u32,
     last: Instant,
     fault: LinkFault,
+    log: Throttle,
 }
 
 impl LinkFault {
@@ -65,9 +67,10 @@ impl Failures {
             _ => return None,
         };
         self.0.retain(|_, streak| now - streak.last < MEMORY);
-        let streak = self.0.entry((peer.node, peer.incarnation)).or_insert(Streak { count: 0, last: now, fault });
-        *streak = Streak { count: streak.count.saturating_add(1), last: now, fault };
-        (streak.count >= REPORTED_FROM && streak.count.is_power_of_two()).then_some(fault)
+        let first = Streak { count: 0, last: now, fault, log: Throttle::default() };
+        let streak = self.0.entry((peer.node, peer.incarnation)).or_insert(first);
+        (streak.count, streak.last, streak.fault) = (streak.count.saturating_add(1), now, fault);
+        (streak.count >= REPORTED_FROM && streak.log.is_due(now, LOG_INTERVAL)).then_some(fault)
     }
 
     /// Returns a link that keeps failing, if there is one.
@@ -80,6 +83,9 @@ impl Failures {
 
 /// The number of failures in a row from which a link is reported. Two nodes that dial each other cause one or two.
 const REPORTED_FROM: u32 = 4;
+
+/// The shortest time between two warnings about one link.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time after which a failure is forgotten. A silent link takes ten seconds to fail.
 const MEMORY: Duration = Duration::from_secs(30);
@@ -103,8 +109,10 @@ mod tests {
             assert_eq!(failures.note(peer(0), Closed::BySelf, Duration::ZERO, now), None);
         }
         assert_eq!(failures.failing(now), None);
-        let logged = (1..=20).filter(|_| failures.note(peer(0), Closed::Violation, Duration::ZERO, now).is_some());
-        assert_eq!(Vec::from_iter(logged), [4, 8, 16]);
+        let after = |seconds| now + Duration::from_secs(seconds);
+        let mut is_logged = |now| failures.note(peer(0), Closed::Violation, Duration::ZERO, now).is_some();
+        assert_eq!(Vec::from_iter((1..=40).filter(|second| is_logged(after(*second)))), [4, 14, 24, 34]);
+        let now = after(40);
         assert_eq!(failures.failing(now), Some(FailingLink { node: NodeId(2), fault: LinkFault::Invalid }));
         assert_eq!(failures.failing(now + MEMORY), None);
     }

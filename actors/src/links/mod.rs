@@ -33,6 +33,7 @@ mod link;
 pub mod memory;
 pub mod rebind;
 mod table;
+pub(crate) mod throttle;
 mod window;
 
 pub use counts::Counts;

@@ -173,8 +173,8 @@ pub enum Error {
     /// The message has not reached its sharded actor, because the actor was busy, starting, moving or out of reach, or
     /// because the cluster had no quorum.
     #[error(
-        "the message was not sent within {waited:.1?}: its actor was busy, starting, moving or out of reach, or the \
-         cluster had no quorum (`tenure status` tells)"
+        "the sharded actor did not accept the message within {waited:.1?}; check the log of its host for a slow \
+         handler, and that the cluster has a quorum"
     )]
     ActorUnavailable {
         /// The time that the message waited.

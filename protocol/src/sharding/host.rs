@@ -87,6 +87,8 @@ pub enum HostOrder {
     Stop(Arc<str>),
     /// Kill the actor with this key.
     Kill(Arc<str>),
+    /// Report the actor with this key if it is still starting. This comes once for each start.
+    CheckStart(Arc<str>),
     /// Tell the cluster that the work under these grants has stopped.
     Release(Vec<Fence>),
     /// Send responses to a sender.
@@ -108,6 +110,8 @@ struct Actor {
     /// The size of its unhandled batches.
     bytes: usize,
     last_used: Nanos,
+    /// The time of its start, until that is checked.
+    starting_since: Option<Nanos>,
     /// The time from which on its stop timeout counts.
     doomed_since: Option<Nanos>,
     is_stopping: bool,
@@ -294,7 +298,16 @@ impl Host {
                 grant.actors += 1;
                 self.starts += 1;
                 let (number, fence) = (self.starts, batch.fence);
-                let actor = Actor { number, fence, bytes: 0, last_used: now, doomed_since: None, is_stopping: false };
+                let (last_used, starting_since) = (now, Some(now));
+                let actor = Actor {
+                    number,
+                    fence,
+                    bytes: 0,
+                    last_used,
+                    starting_since,
+                    doomed_since: None,
+                    is_stopping: false,
+                };
                 self.actors.insert(batch.key.clone(), actor);
                 self.orders.push(HostOrder::Start(batch.key.clone(), batch.fence));
                 Ok(())
@@ -339,6 +352,9 @@ impl Host {
     fn sweep(&mut self, now: Nanos) {
         let HostSettings { idle_timeout, stop_timeout, .. } = self.settings;
         for (key, actor) in &mut self.actors {
+            if actor.starting_since.take_if(|since| now.since(*since) >= SLOW_START).is_some() {
+                self.orders.push(HostOrder::CheckStart(key.clone()));
+            }
             if actor.doomed_since.is_some_and(|since| now.since(since) >= stop_timeout) {
                 self.orders.push(HostOrder::Kill(key.clone()));
             } else if actor.bytes == 0 && now.since(actor.last_used) >= idle_timeout {
@@ -362,6 +378,9 @@ impl Actor {
         }
     }
 }
+
+/// The time after its start from which an actor that is still starting is reported.
+const SLOW_START: Duration = Duration::from_secs(10);
 
 /// The size of the unhandled batches of one actor from which on it gets no more, in bytes.
 const ACTOR_BYTES: usize = 4 << 20;

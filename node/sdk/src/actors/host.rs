@@ -160,6 +160,11 @@ impl Hosts {
     }
 }
 
+/// Returns true if the log refuses all that a former host of this kind does, so that its session may end early.
+fn is_fenced(kind: &SetId) -> bool {
+    kind.purpose == SetPurpose::Actors
+}
+
 impl Joining {
     /// Returns true if the node has joined the hosts of each kind, or was refused.
     pub fn has_ended(&self) -> bool {
@@ -173,8 +178,7 @@ impl Hosted {
         version: u32,
         runner: impl Fn(Member) -> Box<dyn Runner> + Send + Sync + 'static,
     ) -> Self {
-        // The log refuses all that a former host of durable actors does, so its session may end early.
-        let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), kind.purpose == SetPurpose::Actors);
+        let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), is_fenced(&kind));
         Self { kind, version, shards, fast_release, driver: Driver::Log(Arc::new(runner)) }
     }
 
@@ -208,7 +212,7 @@ impl Hosted {
     async fn keep(self, client: Client, node: Arc<str>, signals: Arc<Signals>) {
         let Signals { joined, leaving, left, .. } = &*signals;
         // An ordinary ractor actor has no turns to hand over, so its guard is dropped at once.
-        let _left = Some(left.clone().drop_guard()).filter(|_| self.is_fenced());
+        let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
         let mut pause = PAUSE_MIN;
         loop {
             let began = Instant::now();
@@ -250,11 +254,6 @@ impl Hosted {
         Ok((member, inputs))
     }
 
-    /// Returns true if the log refuses all that a former host does.
-    fn is_fenced(&self) -> bool {
-        self.kind.purpose == SetPurpose::Actors
-    }
-
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
     async fn serve(&self, member: Member, inputs: Inputs) -> Error {
         let mut jobs = Jobs::new();
@@ -285,7 +284,7 @@ impl Hosted {
             }
         };
         member.signals.running.send_replace(None);
-        if self.is_fenced() {
+        if is_fenced(&self.kind) {
             // After a time without a quorum, the session would live on in the cluster, and keep its shards.
             member.client.backend().end(member.session.id());
         }

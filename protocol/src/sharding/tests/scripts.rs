@@ -106,6 +106,17 @@ fn h17_only_a_refused_batch_is_sent_again() {
 }
 
 #[test]
+fn the_start_of_an_actor_is_checked_once() {
+    let mut script = Script::new(SETTINGS);
+    let first = script.batch("a");
+    script.deliver(&first);
+    for (seconds, orders) in [(1, vec![]), (60, vec![HostOrder::CheckStart("a".into())]), (120, vec![])] {
+        script.host.step(NOW + std::time::Duration::from_secs(seconds), HostInput::Tick);
+        assert_eq!(script.host.take_orders(), orders);
+    }
+}
+
+#[test]
 fn an_actor_that_holds_up_its_shard_is_killed_after_the_stop_timeout() {
     let mut script = Script::new(SETTINGS);
     let stuck = script.batch("a");
@@ -116,7 +127,9 @@ fn an_actor_that_holds_up_its_shard_is_killed_after_the_stop_timeout() {
         [(SETTINGS.stop_timeout / 2, vec![]), (SETTINGS.stop_timeout, vec![HostOrder::Kill("a".into())])]
     {
         script.host.step(NOW + waited, HostInput::Tick);
-        assert_eq!(script.host.take_orders(), orders);
+        let mut given = script.host.take_orders();
+        given.retain(|order| !matches!(order, HostOrder::CheckStart(_)));
+        assert_eq!(given, orders);
     }
 }
 

@@ -238,6 +238,7 @@ impl World {
                     self.at(done, Event::Handle(session, from, batch));
                 }
                 HostOrder::Stop(key) => self.after(150, Event::Input(session, HostInput::Stopped(key))),
+                HostOrder::CheckStart(_) => {}
                 HostOrder::Kill(key) => unreachable!("the actor {key} has had time to stop"),
                 HostOrder::Release(fences) => self.after(20, Event::Release(session, ShardAction::Release(fences))),
                 HostOrder::Respond(to, responses) => self.send(address(session), to, Frame::Responses(responses)),

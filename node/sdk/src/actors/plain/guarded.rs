@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use protocol::hosting::HostInput;
-use protocol::state::ActorFailure;
+use protocol::state::{ActorFailure, SetPurpose};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, Message, SupervisionEvent};
 use tokio::sync::{Mutex, Notify, oneshot};
 
@@ -134,7 +134,10 @@ impl<A> Guarded<A> {
 
     fn end(&self) {
         self.life.is_ending.store(true, Ordering::Release);
-        self.member.tell(HostInput::Ending(self.cx.fence()));
+        // The host of sharded actors reads the flag instead.
+        if self.member.kind.purpose == SetPurpose::Singleton {
+            self.member.tell(HostInput::Ending(self.cx.fence()));
+        }
     }
 }
 

@@ -184,6 +184,7 @@ impl Driver {
                 HostOrder::Pass(from, batch) => self.pass(from, batch),
                 HostOrder::Stop(key) => self.stop(&key),
                 HostOrder::Kill(key) => self.kill(&key),
+                HostOrder::CheckStart(key) => self.warn_if_starting(&key),
                 HostOrder::Release(fences) => {
                     let member = self.member.clone();
                     self.releases
@@ -205,19 +206,8 @@ impl Driver {
         };
         let life = instance.life.clone();
         self.instances.insert(key.clone(), instance);
-        let kind = self.member.kind.name.clone();
         self.pending.push(Box::pin(async move {
-            let mut end = end;
-            if tokio::time::timeout(SLOW_START, &mut end).await.is_err() {
-                if !life.has_started() {
-                    tracing::warn!(
-                        kind = &*kind,
-                        ?key,
-                        "a sharded actor is still in `pre_start`, so its messages wait"
-                    );
-                }
-                end.await;
-            }
+            end.await;
             if !life.has_started() {
                 tokio::time::sleep(RESTART_DELAY).await;
             }
@@ -269,6 +259,13 @@ impl Driver {
         })));
     }
 
+    fn warn_if_starting(&self, key: &str) {
+        if self.instances.get(key).is_some_and(|instance| !instance.life.has_started()) {
+            let kind = &*self.member.kind.name;
+            tracing::warn!(kind, ?key, "a sharded actor is still in `pre_start`, so its messages wait");
+        }
+    }
+
     fn kill(&self, key: &str) {
         tracing::warn!(kind = &*self.member.kind.name, ?key, "a sharded actor has not stopped in time, and is killed");
         self.instances.get(key).into_iter().flat_map(|instance| &instance.actor).for_each(ActorCell::kill);
@@ -305,9 +302,6 @@ fn within_limit(reply: Result<bytes::Bytes, ActorFailure>) -> Result<bytes::Byte
 
 /// The time after a failed start for which the messages for its key are refused.
 const RESTART_DELAY: Duration = Duration::from_millis(250);
-
-/// A start that takes longer than this is logged.
-const SLOW_START: Duration = Duration::from_secs(10);
 
 /// The time to wait for replies after the last actor has stopped.
 const LAST_REPLIES: Duration = Duration::from_secs(1);

@@ -5,7 +5,6 @@
 
 mod handle;
 mod hosting;
-mod notices;
 mod outgoing;
 mod reference;
 mod spec;

@@ -6,20 +6,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use actors::Throttle;
 use actors::router::{Deliveries, Delivery, Port};
 use bytes::Bytes;
-use protocol::SessionId;
 use protocol::sharding::{CAST_TIMEOUT, Endpoint, Failure, Frame, Placement, Sender, SenderInput, SenderOrder};
 use protocol::state::{SetId, ShardSet};
+use protocol::{Nanos, SessionId};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
 
 use super::Sharded;
-use super::notices::Notices;
 use crate::actors::plain::envelope;
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
@@ -35,15 +33,18 @@ pub(super) struct Outgoing {
     progress: Notify,
     /// Notified when the sender has its first deadline after a time without messages.
     awake: Notify,
-    dropped: AtomicU64,
-    notices: Mutex<Notices>,
 }
 
+#[derive(Default)]
 struct State {
     sender: Sender,
     callers: HashMap<u64, Caller>,
     /// The reason why no message can be sent any more.
     end: Option<Error>,
+    dropped: u64,
+    drop_log: Throttle,
+    /// The time from which messages have waited for a first host, or of the last warning about that.
+    without_host_since: Option<Nanos>,
 }
 
 /// The receiver of the outcome of a call.
@@ -61,9 +62,8 @@ impl Outgoing {
         // Sessions, whose ids are the ports of hosts, count up from zero.
         let port = rand::random_range(1 << 63..=u64::MAX);
         let (port, deliveries) = client.backend().router().ok_or_else(no_links)?.open(port);
-        let state = Mutex::new(State { sender: Sender::new(version), callers: HashMap::new(), end: None });
-        let (progress, awake, dropped, notices) = Default::default();
-        let outgoing = Arc::new(Self { set, version, port, state, progress, awake, dropped, notices });
+        let state = Mutex::new(State { sender: Sender::new(version), ..State::default() });
+        let outgoing = Arc::new(Self { set, version, port, state, progress: Notify::new(), awake: Notify::new() });
         Ok((outgoing.clone(), outgoing.run(client.detached(), deliveries)))
     }
 
@@ -123,14 +123,19 @@ impl Outgoing {
 
     /// Counts a message whose sender cannot be told of its failure. The log gets one of them each second.
     pub(super) fn note_dropped(&self, why: impl FnOnce() -> Error) {
-        let count = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
-        if self.notices().is_drop_due(Instant::now()) {
-            tracing::warn!(kind = &*self.set.name, why = %why(), count, "a message for a sharded actor is dropped");
+        self.count_dropped(&mut self.lock(), why);
+    }
+
+    fn count_dropped(&self, state: &mut State, why: impl FnOnce() -> Error) {
+        state.dropped += 1;
+        if state.drop_log.is_due(Instant::now(), DROP_LOG_INTERVAL) {
+            let (kind, count) = (&*self.set.name, state.dropped);
+            tracing::warn!(kind, why = %why(), count, "a message for a sharded actor is dropped");
         }
     }
 
     pub(super) fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
+        self.lock().dropped
     }
 
     /// Returns the error for a message that has failed after this time.
@@ -230,20 +235,22 @@ impl Outgoing {
     }
 
     /// Passes inputs to the sender, and returns its next deadline.
-    fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<protocol::Nanos> {
+    fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<Nanos> {
         let (mut state, mut orders, now) = (self.lock(), Vec::new(), actors::now());
         inputs.into_iter().for_each(|input| state.sender.step(now, input, &mut orders));
         self.carry_out(&mut state, orders);
         self.progress.notify_waiters();
-        let is_waiting = state.sender.has_no_host() && state.sender.has_messages(None);
-        if self.notices().is_no_host_due(Instant::now(), is_waiting) {
-            tracing::warn!(kind = &*self.set.name, "messages wait, because no node hosts sharded actors of this kind");
-        }
+        self.warn_of_missing_host(&mut state, now);
         state.sender.next_deadline()
     }
 
-    fn notices(&self) -> MutexGuard<'_, Notices> {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner)
+    fn warn_of_missing_host(&self, state: &mut State, now: Nanos) {
+        if !state.sender.has_no_host() || !state.sender.has_messages(None) {
+            state.without_host_since = None;
+        } else if now.since(*state.without_host_since.get_or_insert(now)) >= NO_HOST_LOG_INTERVAL {
+            state.without_host_since = Some(now);
+            tracing::warn!(kind = &*self.set.name, "messages wait, because no node hosts sharded actors of this kind");
+        }
     }
 
     /// The caller holds the lock, so requests leave in the order of their ids.
@@ -261,7 +268,7 @@ impl Outgoing {
             match (state.callers.remove(&id), outcome) {
                 (Some(Caller::Waiting(caller)), outcome) => drop(caller.send(outcome)),
                 (Some(Caller::Port(port)), Ok(reply)) => drop(port.send(reply.into())),
-                (_, Err(why)) => self.note_dropped(|| self.error(why, CAST_TIMEOUT)),
+                (_, Err(why)) => self.count_dropped(state, || self.error(why, CAST_TIMEOUT)),
                 (None, Ok(_)) => {}
             }
         }
@@ -287,3 +294,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The pause after a failed read of the placement.
 const PAUSE: Duration = Duration::from_millis(100);
+
+const DROP_LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A kind briefly has no host whenever an application starts, which deserves no warning.
+const NO_HOST_LOG_INTERVAL: Duration = Duration::from_secs(10);
