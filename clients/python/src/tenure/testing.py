@@ -1,4 +1,4 @@
-"""A real cluster and a worker for the tests of an application.
+"""A real cluster and workers for the tests of an application, which can kill, freeze and partition them.
 
 With pytest, this line in ``conftest.py`` gives the fixture ``cluster``::
 
@@ -11,31 +11,27 @@ from __future__ import annotations
 
 import asyncio
 import importlib
-import json
 import os
-import shutil
-import signal
-import subprocess
-import sysconfig
 import tempfile
-import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from contextvars import copy_context
 from pathlib import Path
-from types import ModuleType
-from typing import Any, TypeVar, Union
+from typing import Any, TypeVar
 from unittest import mock
 
-from ._forms.resources import Resources, amounts_of
+from ._forms.resources import Resources
 from ._forms.values import dumps
 from ._http import Transport
-from ._processes.lifeline import Tied
 from ._submission.describe import describe
-from ._worker.modules import functions_of
+from ._testing import POLL, TIMEOUT, dev
+from ._testing.cluster import Cluster
+from ._testing.cluster import running as _running  # noqa: F401
+from ._testing.faults import Faults
+from ._testing.functions import Tasks, functions_in, offer_for
+from ._testing.workers import ClusterWorker
 from ._workflows.local import inbox
 from ._workflows.local.attempts import ResumingTask
 from ._workflows.local.inbox import Signal
@@ -43,46 +39,52 @@ from ._workflows.local.loop import LocalLoop
 from ._workflows.local.task import FAKES
 from .client import Client
 from .errors import TenureError
-from .tasks import Call, TaskFunction, as_task
-from .worker import Worker
+from .tasks import Call, as_task
 
 T = TypeVar("T")
-
-#: A function, a module with functions, or the name of one.
-Tasks = Union[Callable[..., Any], ModuleType, str]
 
 
 @contextmanager
 def cluster(
     *tasks: Tasks,
     nodes: int = 1,
+    workers: int | None = None,
     slots: int | None = None,
     processes: int | None = None,
     resources: Resources | None = None,
-) -> Iterator[Client]:
+) -> Iterator[Cluster]:
     """Start an empty cluster and a worker for these tasks, and yield a client.
 
     Inside the block, every :class:`tenure.Client` that does not specify a cluster uses this one, and so do programs
-    that you start. Unless you pass ``processes``, the functions run in threads of this process, so they see its mocks.
-    The binary is ``TENURE_BINARY``, or else the ``tenure`` in this Python environment or on ``PATH``.
+    that you start. Unless you pass ``processes`` or ``workers``, the functions run in threads of this process, so they
+    see its mocks. The binary is ``TENURE_BINARY``, or else the ``tenure`` in this Python environment or on ``PATH``.
 
     The worker offers ``resources``. By default, it pretends to have everything that the tasks' decorators request,
     taken together.
+
+    To test under faults, pass ``nodes=3`` and use :attr:`Cluster.faults`. With ``workers``, that many workers run in
+    their own processes, so the test can kill and freeze them. If the block fails, the faults are printed.
     """
-    functions = _functions(tasks)
+    functions = functions_in(tasks)
+    if workers is not None and workers < 0:
+        raise ValueError(f"`workers` is {workers}, but must be at least 0")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
         # No test may reach the cluster that the environment names.
         others = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        addresses = stack.enter_context(_nodes(nodes, folder, others))
-        stack.enter_context(_environment({"TENURE_NODES": ",".join(addresses), "TENURE_CONTEXT": str(folder)}))
-        client = stack.enter_context(Client(addresses))
+        started = stack.enter_context(dev.running(nodes, folder, others))
+        stack.enter_context(_environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(folder)}))
+        client = stack.enter_context(Cluster(started, functions))
         _wait_for_version(client)
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
-        if tasks:
-            offer = _offer_for(functions, resources)
-            stack.enter_context(_running(Worker(functions, slots=slots, processes=processes, client=client, **offer)))
-        yield client
+        if tasks and workers is None:
+            offer = offer_for(functions, resources)
+            stack.enter_context(client._worker_in_threads(functions, slots=slots, processes=processes, **offer))
+        stack.callback(client._end_faults)
+        for _ in range(workers or 0):
+            client.start_worker(slots=slots, processes=processes, resources=resources)
+        with client._timeline.printed_on_failure():
+            yield client
 
 
 def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
@@ -91,7 +93,7 @@ def fixture(*tasks: Tasks, scope: str = "function", **options: Any) -> Any:
     The fixture is named after the variable that you assign it to.
     """
 
-    def tenure_cluster() -> Iterator[Client]:
+    def tenure_cluster() -> Iterator[Cluster]:
         with cluster(*tasks, **options) as client:
             yield client
 
@@ -158,68 +160,13 @@ def children(fakes: Mapping[Any, Callable[..., Any]], /) -> Iterator[None]:
         yield
 
 
-def _functions(tasks: tuple[Tasks, ...]) -> list[TaskFunction[Any, Any]]:
-    given = [importlib.import_module(one) if isinstance(one, str) else one for one in tasks]
-    modules = [one for one in given if not callable(one)]
-    return [*map(as_task, filter(callable, given)), *functions_of(*modules)]
-
-
-def _offer_for(functions: list[TaskFunction[Any, Any]], resources: Resources | None) -> dict[str, Any]:
-    if resources is not None:
-        return {"resources": resources}
-    total: Counter[str] = Counter()
-    for function in functions:
-        total.update(amounts_of(function._declared.get("resources", {})))
-    total["memory"] += total["memory"] // 8  # The cluster rounds the memory of a task up by so much at most.
-    return {"resources": total, "gpu_ids": range(total["gpus"])}
-
-
-def _binary() -> str:
-    found = os.environ.get("TENURE_BINARY") or shutil.which("tenure", path=sysconfig.get_path("scripts"))
-    binary = shutil.which(found or "tenure")
-    if binary is None:
-        hint = "install the wheel that has it, add it to PATH, or name it in TENURE_BINARY"
-        raise TenureError(f"the program `{found or 'tenure'}` was not found", code="config", hint=hint)
-    return binary
-
-
-@contextmanager
-def _nodes(count: int, folder: Path, environment: Mapping[str, str]) -> Iterator[list[str]]:
-    """Run ``tenure dev``, and yield the addresses of its nodes."""
-    command = [_binary(), "dev", "-n", str(count), "-o", "json"]
-    own = {**environment, "TENURE_CONTEXT": str(folder), "TMPDIR": str(folder)}
-    with open(folder / "log", "wb") as log:
-        dev = Tied(command, signal.SIGTERM, stdout=subprocess.PIPE, stderr=log, env=own)
-    assert dev.process.stdout is not None
-    limit = threading.Timer(TIMEOUT, dev.kill)
-    limit.start()
-    try:
-        text = b""
-        while not text.endswith(b"\n}\n") and (line := dev.process.stdout.readline()):
-            text += line
-        limit.cancel()
-        started = json.loads(text) if text.endswith(b"\n}\n") else {}
-        if "nodes" not in started:
-            said = text.decode(errors="replace") + (folder / "log").read_text(errors="replace")
-            raise TenureError(f"the cluster did not start: {said[-2000:]}", code="config")
-        yield [node["http"] for node in started["nodes"]]
-    finally:
-        limit.cancel()
-        dev.process.terminate()
-        try:
-            dev.process.communicate(timeout=TIMEOUT)
-        finally:
-            dev.kill()
-            dev.wait()
-
-
 def _wait_for_version(client: Client) -> None:
     """Wait until the cluster has all features. A new one begins with the first version, and then raises it."""
     end = time.monotonic() + TIMEOUT
     while (client.status().get("version") or 0) < VERSION:
         if time.monotonic() > end:
             raise TenureError(f"the cluster has not reached version {VERSION}", code="config", hint="upgrade `tenure`")
-        time.sleep(0.01)
+        time.sleep(POLL)
 
 
 @contextmanager
@@ -230,26 +177,19 @@ def _environment(values: Mapping[str, str]) -> Iterator[None]:
         yield
 
 
-@contextmanager
-def _running(worker: Worker) -> Iterator[None]:
-    """Run a worker from its registration until the end of the block, which stops its functions."""
-    supervisor = worker._supervisor
-    with ThreadPoolExecutor(1, thread_name_prefix="tenure-worker") as thread:
-        running = thread.submit(worker.run)
-        try:
-            while not supervisor.is_registered.wait(0.01):
-                if running.done():
-                    running.result()
-            yield
-        finally:
-            supervisor.abort()
-    running.result()
-
-
 #: The cluster version that this package is made for.
 VERSION = 9
 
-#: Time in seconds in which the cluster must start, and end.
-TIMEOUT = 60.0
-
-__all__ = ["children", "cluster", "fixture", "run", "run_async", "sent", "signals"]
+__all__ = [
+    "Cluster",
+    "ClusterWorker",
+    "Faults",
+    "Tasks",
+    "children",
+    "cluster",
+    "fixture",
+    "run",
+    "run_async",
+    "sent",
+    "signals",
+]

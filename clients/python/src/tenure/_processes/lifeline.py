@@ -23,12 +23,13 @@ class Tied:
     """
 
     def __init__(self, command: Sequence[str], ending: int, *, pass_fds: Sequence[int] = (), **options: Any) -> None:
+        options.setdefault("stdin", subprocess.DEVNULL)
         theirs, self._ours = os.pipe()
         _OWN_ENDS.add(self._ours)
         try:
             with _starting.get():
                 self.process: subprocess.Popen[bytes] = subprocess.Popen(
-                    command, stdin=subprocess.DEVNULL, pass_fds=(theirs, *pass_fds), start_new_session=True, **options
+                    command, pass_fds=(theirs, *pass_fds), start_new_session=True, **options
                 )
                 _TIED.add(self.process.pid)
             if sys.platform == "linux":

@@ -7,15 +7,14 @@ from contextlib import contextmanager
 
 from .. import testing
 from .._forms.resources import Resources
+from .._testing.functions import offer_for
 from .._worker import modules
-from ..client import Client
 from ..testing import children, sent, signals
-from ..worker import Worker
 from ._tasks import known_queues, labels_of, make_functions
 
 
 @contextmanager
-def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[Client]:
+def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[testing.Cluster]:
     """Start an empty cluster and a worker for all of the project's tasks, like :func:`tenure.testing.cluster`.
 
     The tasks run in threads of this process, so they use the test database. They see only committed data, so use a
@@ -23,10 +22,10 @@ def cluster(*, slots: int = 1, resources: Resources | None = None) -> Iterator[C
     """
     make_functions()
     functions = list(modules.find((), None).values())
-    offer = testing._offer_for(functions, resources)
+    offer = offer_for(functions, resources)
     with testing.cluster() as client:
-        worker = Worker(functions, slots=slots, labels=labels_of(*known_queues()), client=client, **offer)
-        with testing._running(worker):
+        labels = labels_of(*known_queues())
+        with client._worker_in_threads(functions, slots=slots, labels=labels, **offer):
             yield client
 
 

@@ -1,0 +1,73 @@
+"""Sends signals to a process and all of its descendants, which may have their own sessions."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from .._processes import marks
+
+
+class Family:
+    """A process that has not started others yet, and its future descendants.
+
+    On Linux, a janitor kills the descendants when the process has ended, even if they are frozen and the test is dead.
+    Janitors are never frozen or killed with a family, because they could not do that afterwards.
+    """
+
+    def __init__(self, pid: int) -> None:
+        self._pid = pid
+        self._mark = marks.give_mark(pid)
+        self._janitor = marks.Janitor(pid, self._mark) if self._mark else None
+
+    def pause(self) -> set[int]:
+        """Freeze all members, including any that start in the meantime, and return their ids."""
+        frozen: set[int] = set()
+        for _ in range(marks.SEARCHES_MAX):
+            if not (new := self._members() - frozen):
+                break
+            self._send(new, signal.SIGSTOP)
+            frozen |= new
+        return frozen
+
+    def resume(self) -> None:
+        self._send(self._members(), signal.SIGCONT)
+
+    def kill(self) -> None:
+        """Kill all members. They are frozen first, so that none of them can report the death of another."""
+        self._send(self.pause(), signal.SIGKILL)
+
+    def finish(self) -> None:
+        """Kill the remaining descendants of the ended process, and wait until they have ended."""
+        if self._janitor:
+            self._janitor.finish()
+
+    def _members(self) -> set[int]:
+        parents = {pid: parent for pid, parent, command in _processes() if marks.__file__ not in command}
+        members = {self._pid, *(marks.marked(self._mark) if self._mark else ())} & parents.keys()
+        while new := {pid for pid, parent in parents.items() if parent in members} - members:
+            members |= new
+        return members
+
+    def _send(self, members: set[int], kind: int) -> None:
+        for pid in sorted(members, key=lambda pid: pid != self._pid):
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, kind)
+
+
+def _processes() -> Iterator[tuple[int, int, str]]:
+    """Yield the id, the parent's id and the command line of each process."""
+    if not marks.has_proc():
+        table = subprocess.check_output(["ps", "-A", "-ww", "-o", "pid=", "-o", "ppid=", "-o", "command="])
+        for line in os.fsdecode(table).splitlines():
+            words = line.split()
+            yield int(words[0]), int(words[1]), line
+        return
+    for pid in marks.process_ids():
+        with suppress(OSError, IndexError):
+            parent = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
+            yield pid, parent, os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())

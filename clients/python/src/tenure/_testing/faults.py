@@ -1,0 +1,125 @@
+"""The faults that a test can inject into the nodes of its cluster."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+
+from .._http import Transport
+from ..errors import TenureError
+from . import POLL, TIMEOUT
+from .dev import Dev
+from .timeline import Timeline
+
+
+class Faults:
+    """Kills, freezes and partitions the nodes of a test cluster. Each method returns when its work is done.
+
+    Nodes are numbered from zero. Node 0 is named ``n1``, and its address is ``cluster.nodes[0]``.
+    """
+
+    def __init__(self, dev: Dev, http: Transport, timeline: Timeline) -> None:
+        self._dev = dev
+        self._http = http
+        self._timeline = timeline
+        self._paused: set[int] = set()
+        self._needs_recovery = False
+
+    def master(self, *, among: Iterable[int] | None = None, timeout: float = TIMEOUT) -> int:
+        """Wait until a running node is master, and return its number. Raises :class:`TimeoutError` after ``timeout``.
+
+        A master that was just partitioned keeps its role until its lease expires. To wait for its successor, pass the
+        other nodes as ``among``.
+        """
+        nodes = list(range(len(self._dev.addresses)) if among is None else among)
+        names, deadline = self._names(nodes), time.monotonic() + timeout
+        while (master := next(filter(self._is_master, nodes), None)) is None:
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"none of the nodes {names} has become master within {timeout:g} s")
+            time.sleep(POLL)
+        return master
+
+    def kill(self, node: int) -> None:
+        """Kill a node with SIGKILL. It stays down until :meth:`restart` or :meth:`recover`."""
+        self._order_for("kill", node)
+
+    def shutdown(self, node: int) -> None:
+        """Stop a node gracefully with SIGTERM. It stays down until :meth:`restart` or :meth:`recover`."""
+        self._order_for("shutdown", node)
+
+    def restart(self, node: int) -> None:
+        """Start a node again, with its addresses and its data. A node that is running is shut down first.
+
+        If no other fault is left, this waits until all nodes are ready. Otherwise it waits until this node responds.
+        """
+        self._order_for("restart", node)
+
+    def pause(self, node: int) -> None:
+        """Freeze a node with SIGSTOP, until :meth:`resume` or :meth:`recover`."""
+        self._order_for("pause", node)
+        self._paused.add(node)
+
+    def resume(self, node: int) -> None:
+        """Let a paused node continue."""
+        self._order_for("resume", node)
+
+    def partition(self, *groups: Iterable[int]) -> None:
+        """Interrupt the traffic between these groups of nodes until :meth:`heal`, as in ``partition([0], [1, 2])``.
+
+        Earlier partitions remain. Nodes in no group keep their links, and clients and workers still reach all nodes.
+        """
+        if not all(isinstance(group, Iterable) for group in groups):
+            raise TypeError("each group is a list of nodes, as in partition([0], [1, 2])")
+        lists = [list(group) for group in groups]
+        order, nodes = f"partition {' | '.join(map(self._names, lists))}", [node for one in lists for node in one]
+        if len(lists) < 2 or not all(lists) or len(set(nodes)) < len(nodes):
+            raise ValueError(f"a partition needs two or more groups of different nodes, but got {lists}")
+        self._order(order)
+
+    def heal(self) -> None:
+        """End all partitions."""
+        self._order("heal")
+
+    def recover(self) -> None:
+        """Heal partitions, resume paused nodes and restart stopped ones, and wait until all nodes are ready.
+
+        Workers are not affected.
+        """
+        self._order("recover")
+        self._paused.clear()
+        self._needs_recovery = False
+
+    def _end(self) -> None:
+        """Recover, because clients and workers would wait for their timeouts when they leave a broken cluster."""
+        if self._needs_recovery:
+            self._needs_recovery = False
+            with suppress(TenureError):
+                self._dev.order("recover")
+
+    def _is_master(self, node: int) -> bool:
+        if node not in self._paused:
+            with suppress(TenureError):
+                reply = self._http.send("GET", "/v1/status", node=self._dev.addresses[node], timeout=1.0, once=True)
+                status = reply.json()
+                return bool(status["role"] == "leader" and status["master_is_fresh"])
+        return False
+
+    def _order_for(self, verb: str, node: int) -> None:
+        self._order(f"{verb} {self._names([node])}")
+        self._paused.discard(node)
+
+    def _order(self, order: str) -> None:
+        self._dev.check_control()
+        self._timeline.note(order)
+        self._needs_recovery = True
+        self._dev.order(order)
+
+    def _names(self, nodes: list[int]) -> str:
+        count = len(self._dev.addresses)
+        for node in nodes:
+            if not isinstance(node, int):
+                raise TypeError(f"{node!r} is not the number of a node; a worker has its own methods, such as kill()")
+            if not 0 <= node < count:
+                raise IndexError(f"there is no node {node}; with nodes={count}, the numbers are 0 to {count - 1}")
+        return " ".join(f"n{node + 1}" for node in nodes)
