@@ -14,6 +14,7 @@
 
 mod access;
 mod actors;
+mod chaos;
 mod cluster;
 mod command_line;
 mod coordination;

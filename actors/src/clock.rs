@@ -1,15 +1,18 @@
 //! The clock that the state machines use.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use protocol::Nanos;
+use protocol::{Nanos, UnixTime};
 
 /// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
 /// the same time.
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
     rated: Option<Arc<Mutex<Rated>>>,
+    /// The time by which a test has moved the date forward, in milliseconds.
+    skipped_ms: Option<Arc<AtomicU64>>,
 }
 
 /// A clock that showed `shown` at the machine time `since` and has run at `rate` since then.
@@ -25,7 +28,26 @@ impl Clock {
     #[must_use]
     pub fn rated() -> Self {
         let now = now();
-        Self { rated: Some(Arc::new(Mutex::new(Rated { since: now, shown: now, rate: 1.0 }))) }
+        let rated = Rated { since: now, shown: now, rate: 1.0 };
+        Self { rated: Some(Arc::new(Mutex::new(rated))), skipped_ms: Some(Arc::default()) }
+    }
+
+    /// Creates a [rated](Clock::rated) clock that always shows the same date as this one.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self { skipped_ms: self.skipped_ms.clone(), ..Self::rated() }
+    }
+
+    /// Returns the date by the wall clock. No lease or fence may depend on it.
+    #[must_use]
+    pub fn date(&self) -> UnixTime {
+        UnixTime(unix_ms().saturating_add(self.skipped_ms.as_ref().map_or(0, |ms| ms.load(Ordering::Relaxed))))
+    }
+
+    /// Moves the date of a [rated](Clock::rated) clock and of its siblings forward.
+    pub(crate) fn skip_date(&self, duration: Duration) {
+        let skipped_ms = self.skipped_ms.as_ref().expect("the date of the machine cannot be moved");
+        skipped_ms.fetch_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Returns the time. It never goes back.

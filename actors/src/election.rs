@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
 use protocol::effects::{Authority, Event, Local, Part, Role};
 use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
-use protocol::state::{State, WorkerList};
+use protocol::state::{Outlook, State, WorkerList};
 use protocol::{ClusterId, Epoch, NodeId};
 use security::audit;
 use tokio::sync::{oneshot, watch};
@@ -37,6 +38,10 @@ pub(crate) enum Message {
     Inspect(Inspection),
     /// Sends the news of the tree to this feed from now on.
     FollowTree(TreeFeed),
+    /// Reads the work that is due and the next timer, for a test cluster.
+    Outlook(oneshot::Sender<Option<Outlook>>),
+    /// Moves the time and the date of a test cluster forward. The reply is true if that was done.
+    SkipTime(Duration, oneshot::Sender<bool>),
 }
 
 /// A function that reads the applied state. It runs on the control thread, so it must be short and must not panic.
@@ -109,6 +114,17 @@ impl Recipient for Election {
                 self.driver.machine.follow_tree(false);
                 self.tree_feed = Some(feed);
                 self.step(Input::Tick);
+            }
+            Message::Outlook(reply) => {
+                let _ = reply.send(self.driver.machine.outlook(self.driver.outbound.clock().now()));
+            }
+            Message::SkipTime(duration, reply) => {
+                let is_skipped = self.driver.machine.skip_time(duration);
+                if is_skipped {
+                    self.driver.outbound.clock().skip_date(duration);
+                    self.step(Input::Tick);
+                }
+                let _ = reply.send(is_skipped);
             }
         }
     }

@@ -16,8 +16,9 @@ use std::{io, mem};
 
 use protocol::effects::{Effects, Event, Local};
 use protocol::gate::DiskGate;
-use protocol::{Nanos, UnixTime, client, master, replica, worker};
+use protocol::{Nanos, client, master, replica, worker};
 
+use crate::clock::Clock;
 use crate::deadline_timer::DeadlineTimer;
 use crate::outbound::Outbound;
 
@@ -28,6 +29,8 @@ pub(crate) trait Machine: Send + 'static {
     /// Makes the input "a deadline may have passed" for this state machine.
     const TICK: fn() -> Local;
 
+    /// Reads the wall clock before a step, if the machine needs the date.
+    fn read_date(&mut self, _: &Clock) {}
     /// Handles one input.
     fn step(&mut self, now: Nanos, input: Self::Input, effects: &mut Effects);
     /// Returns the time at which the next tick is due.
@@ -72,6 +75,7 @@ impl<M: Machine> MachineDriver<M> {
         publish: impl FnMut(Event),
     ) {
         let now = self.outbound.clock().now();
+        self.machine.read_date(self.outbound.clock());
         self.machine.step(now, input, &mut self.effects);
         look(&mut self.machine, now);
         self.carry_out(publish);
@@ -118,13 +122,16 @@ fn take_each<T>(effects: &mut Vec<T>, carry_out: impl FnMut(T)) {
 /// Implements [`Machine`] for a state machine of `protocol`. All of them have these two functions and a `Tick` of their
 /// own. `$before` is called before each step.
 macro_rules! machine {
-    ($machine:ty, $input:ty, $local:ident $(, $before:ident)?) => {
+    ($machine:ty, $input:ty, $local:ident $(, $set_date:ident)?) => {
         impl Machine for $machine {
             type Input = $input;
             const TICK: fn() -> Local = || Local::$local(<$input>::Tick);
 
+            $(fn read_date(&mut self, clock: &Clock) {
+                self.$set_date(clock.date());
+            })?
+
             fn step(&mut self, now: Nanos, input: Self::Input, effects: &mut Effects) {
-                $($before(self);)?
                 Self::step(self, now, input, effects);
             }
 
@@ -135,11 +142,7 @@ macro_rules! machine {
     };
 }
 
-machine!(replica::Replica, replica::Input, Replica, tell_date);
+machine!(replica::Replica, replica::Input, Replica, set_date);
 machine!(master::Mastership, master::Input, Master);
 machine!(worker::Workers, worker::Input, Worker);
 machine!(client::Client, client::Input, Client);
-
-fn tell_date(replica: &mut replica::Replica) {
-    replica.set_date(UnixTime(crate::unix_ms()));
-}

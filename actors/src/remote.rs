@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
 use crate::links::cluster::{StoredAnswer, StoredQuestion};
+use crate::links::memory::Hub;
 use crate::links::{self, Links, Target, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
@@ -34,6 +35,8 @@ pub struct RemoteSettings {
     pub keyring: Option<Arc<Keyring>>,
     /// True if unencrypted connections may leave the machine.
     pub insecure: bool,
+    /// The network of a test cluster, which replaces TCP.
+    pub hub: Option<Hub>,
 }
 
 /// A running client. If it is dropped, it closes its links, and its session expires.
@@ -143,9 +146,17 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
         tls,
         insecure: settings.insecure,
     };
-    let (links, inbox) = cluster::start(config).await?;
-    let fatal = links.fatal();
-    let links: Arc<dyn Links> = links;
+    let (links, inbox, fatal): (Arc<dyn Links>, _, _) = match settings.hub {
+        Some(hub) => {
+            let (links, inbox) = hub.join(config.identity, None);
+            (Arc::new(links), inbox, crate::Fatal::default())
+        }
+        None => {
+            let (links, inbox) = cluster::start(config).await?;
+            let fatal = links.fatal();
+            (links, inbox, fatal)
+        }
+    };
     let outbound = Outbound::new(node, incarnation, clock::Clock::default(), Arc::clone(&links), None);
     let supervisor = Supervisor::start("remote", node, fatal.clone()).await;
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
@@ -214,7 +225,6 @@ const GOODBYE: Duration = Duration::from_millis(20);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::links::memory::Hub;
     use crate::links::tests::{identity, up};
 
     #[tokio::test]

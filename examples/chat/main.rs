@@ -1,7 +1,8 @@
 //! A chat service with one sharded actor for each room. Start three copies in one directory, each in its own terminal:
 //!
 //! ```sh
-//! cargo run --example chat -- 0 127.0.0.1:7501 127.0.0.1:7502 127.0.0.1:7503    # and likewise 1 and 2
+//! export TENURE_JOIN=127.0.0.1:7501,127.0.0.1:7502,127.0.0.1:7503
+//! TENURE_LISTEN=127.0.0.1:7501 TENURE_DATA=chat-1 cargo run --example chat    # and likewise 2 and 3
 //! ```
 //!
 //! Type `lobby hello` into any of them, and watch `transcript.log`. Then stop or kill a copy, and type again.
@@ -20,22 +21,16 @@ use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let usage = "usage: chat INDEX ADDRESS...";
-    let index: usize = std::env::args().nth(1).ok_or(usage)?.parse()?;
-    let addresses: Vec<String> = std::env::args().skip(2).collect();
-    let (name, mut terminate) = (format!("chat-{index}"), signal(SignalKind::terminate())?);
-
+    let mut terminate = signal(SignalKind::terminate())?;
     let transcript = Arc::new(File::options().create(true).append(true).open("transcript.log")?);
     let node = Node::builder("chat")
-        .label("name", &name)
-        .data_dir(&name)
-        .listen(addresses.get(index).ok_or(usage)?)
-        .join(&addresses)
+        .configure_from_env()
         .sharded(ROOMS, move |cx| (Room { transcript: transcript.clone(), cx }, ()))
         .start()
         .await?;
 
     let (rooms, runtime) = (node.client().sharded::<Message>(ROOMS)?, tokio::runtime::Handle::current());
+    let name = node.name().to_owned();
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(Result::ok) {
             let (room, text) = line.split_once(' ').unwrap_or((&line, ""));

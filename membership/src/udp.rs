@@ -171,7 +171,7 @@ impl Driver {
     }
 
     fn send(&mut self, effects: &mut Effects, queue: &mut Queue) {
-        for (to, datagram) in effects.sends.drain(..) {
+        for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !platform::partition::is_cut(*to)) {
             if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
                 queue.unsent += 1;
             }

@@ -93,8 +93,9 @@
 //!
 //! ## Test an application
 //!
-//! [`testing::TestCluster`] runs several nodes inside a test. The test can kill and pause nodes, partition the network
-//! and skew clocks. With [`Register`], the application and its tests share the code that registers handlers.
+//! [`testing::ProcessCluster`] starts copies of your binary, and kills, freezes and partitions them, one by one or by a
+//! seeded [schedule](testing::Chaos). [`testing::TestCluster`] runs several nodes inside a test, and can also skip
+//! time. With [`Register`], the application and its tests share the code that registers handlers.
 //!
 //! # Features
 //!
@@ -386,6 +387,8 @@ mod guides {
     struct Effects;
     #[doc = include_str!("../../docs/guide/keys/watches.md")]
     struct Watches;
+    #[doc = include_str!("../../docs/guide/testing/test-cluster.md")]
+    struct InProcess;
 }
 
 #[cfg(test)]

@@ -140,3 +140,4 @@ macro_rules! delegate {
 
 delegate!(Builder);
 delegate!(testing::Builder);
+delegate!(testing::NodeSettings);

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 /// Our crates from the bottom up: the folder, and the crates of ours that it may use.
-const LAYERS: [(&str, &[&str]); 14] = [
+const LAYERS: [(&str, &[&str]); 15] = [
     ("state", &[]),
     ("protocol", &["state"]),
     ("security", &[]),
@@ -14,12 +14,13 @@ const LAYERS: [(&str, &[&str]); 14] = [
     ("node/platform", &[]),
     ("node/render", &[]),
     ("zookeeper", &["protocol"]),
-    ("membership", &["protocol", "security"]),
+    ("membership", &["protocol", "security", "platform"]),
     ("actors", &["protocol", "security", "platform"]),
     ("node/api", &["protocol", "security", "platform"]),
     ("node/sdk", &["protocol", "security", "platform", "actors", "api"]),
+    ("node/harness", &["protocol", "platform", "api", "sdk"]),
     ("node/cli", &["protocol", "security", "platform", "zookeeper", "actors", "api", "sdk"]),
-    ("node/lab", &["protocol", "security", "platform", "zookeeper", "render", "api", "sdk", "cli"]),
+    ("node/lab", &["protocol", "security", "platform", "zookeeper", "render", "api", "sdk", "harness", "cli"]),
     (
         "node",
         &[
@@ -33,6 +34,7 @@ const LAYERS: [(&str, &[&str]); 14] = [
             "actors",
             "api",
             "sdk",
+            "harness",
             "cli",
             "lab",
         ],

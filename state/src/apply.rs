@@ -87,8 +87,7 @@ impl State {
     pub fn begin_epoch(&mut self, time: ClusterTime, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
         let before = (self.revision, self.content_without_roster());
-        let sessions = [self.clients.sessions().ids(), self.nodes.sessions().ids()].concat();
-        self.renew(&sessions, changes);
+        self.renew(&self.session_ids(), changes);
         self.settle(before, changes);
     }
 

@@ -98,6 +98,7 @@ pub use roster::zones::majority_zone;
 pub use roster::{MAX_EXCLUDED, MAX_VOTERS, Roster};
 pub use stats::StateStats;
 pub use stats::capacity::{Capacity, Resource};
+pub use stats::outlook::{DueWork, Outlook};
 pub use stats::stalls::Stalls;
 pub use succession::InDoubt;
 pub use tasks::definition::hook::{FailureNotice, Hook, PackedHook};

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::sync::OnceLock;
 
 use api::types::{Members, NewTask, Presence, TaskState};
-use lab::processes::{Network, Settings};
+use harness::{Network, Settings};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt};
 use serde_json::Value;

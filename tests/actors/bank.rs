@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
+use harness::Settings;
 use lab::actors::{Account, AccountMessage};
-use lab::processes::Settings;
 use protocol::Profile;
 use protocol::linearizability::{History, Model, Timed};
 use rand::{random_bool, random_range};

@@ -85,12 +85,14 @@ fn start(folder: &Path) -> Running {
     demo
 }
 
-/// Returns the processes that a demo has started, each with its process id and start time.
+/// Returns the nodes that a demo has started, each with its process id and start time.
 fn nodes_of(demo: &Running) -> Vec<(u32, String)> {
     let nodes: Vec<_> = std::fs::read_dir("/proc")
         .expect("Linux shows processes there")
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-        .filter_map(|pid: u32| {
+        // Its other child is the shell that kills them if the demo dies.
+        .filter(|pid: &u32| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "tenure\n"))
+        .filter_map(|pid| {
             let fields = fields(pid)?;
             (fields[PARENT] == demo.pid().to_string()).then(|| (pid, fields[STARTED].clone()))
         })

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use api::client::Cluster;
 use api::types::{Members, Presence, Right, Role};
-use lab::processes::{Network, Settings};
+use harness::{Network, Settings};
 use nix::sys::signal::Signal;
 use tenure::diagnostic::Diagnostic;
 

@@ -7,17 +7,14 @@ mod room;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, future, stream};
-use lab::processes::reserve_ports;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use protocol::coverage::sized;
 use tenure::Client;
 use tenure::actor::ShardedActors;
+use tenure::testing::ProcessCluster;
 
 use self::room::{Message, ROOMS};
 use super::examples::example;
@@ -35,21 +32,19 @@ fn rooms_keep_their_promises_through_restarts_a_kill_and_a_freeze() {
 
 /// Returns the number of rounds that each author had completed before the first crash.
 async fn story(home: &Path, rooms: u64) -> u64 {
-    let ports = reserve_ports(3).expect("there are free ports");
-    let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
-    let mut copies = [0, 1, 2].map(|index| Copy::start(home, index, &addresses));
+    let program = std::env::var_os("TENURE_CHAT_PROGRAM").map_or_else(|| example("chat"), PathBuf::from);
+    let mut cluster = ProcessCluster::builder(program).current_dir(home).timeout(TIMEOUT).start().await.unwrap();
     let mut authors = Vec::new();
     for name in ["ada", "bob"] {
-        let client = Client::connect("chat", &addresses).await.expect("the addresses are valid").timeout(TIMEOUT);
+        let client = cluster.connect().await.expect("the addresses are valid").timeout(TIMEOUT);
         authors.push(Author { name, rooms: client.sharded(ROOMS).expect("the kind is valid"), client, round: 0 });
     }
     let client = authors[0].client.clone();
     balanced(&client, 3).await;
 
-    for copy in &mut copies {
+    for copy in 0..3 {
         while_writing(&mut authors, rooms, async {
-            copy.stop(Signal::SIGTERM).await;
-            copy.restart(home, &addresses);
+            cluster.restart(copy).await.expect("the copy starts again");
             balanced(&client, 3).await;
         })
         .await;
@@ -58,13 +53,13 @@ async fn story(home: &Path, rooms: u64) -> u64 {
     let undisturbed_rounds = authors[0].round;
 
     while_writing(&mut authors, rooms, async {
-        copies[0].stop(Signal::SIGKILL).await;
+        cluster.kill(0);
         balanced(&client, 2).await;
-        copies[0].restart(home, &addresses);
+        cluster.restart(0).await.expect("the copy starts again");
         balanced(&client, 3).await;
-        copies[1].signal(Signal::SIGSTOP);
+        cluster.pause(1);
         balanced(&client, 2).await;
-        copies[1].signal(Signal::SIGCONT);
+        cluster.resume(1);
         balanced(&client, 3).await;
     })
     .await;
@@ -153,43 +148,6 @@ fn check(transcript: &str, rooms: u64, undisturbed_rounds: u64) {
     assert!(refused.len() <= std::thread::available_parallelism().map_or(1, usize::from), "{refused:?}");
     assert_eq!(fences.len() as u64, rooms);
     println!("{rooms} rooms, {said} messages in order, {} lines refused by their token", refused.len());
-}
-
-/// A process of the service. It is killed when this is dropped.
-struct Copy {
-    index: usize,
-    child: Child,
-}
-
-impl Copy {
-    fn start(home: &Path, index: usize, addresses: &[String]) -> Self {
-        let program = std::env::var_os("TENURE_CHAT_PROGRAM").map_or_else(|| example("chat"), PathBuf::from);
-        let mut command = Command::new(program);
-        command.arg(index.to_string()).args(addresses).current_dir(home).stdin(Stdio::null());
-        Self { index, child: command.spawn().expect("the example starts") }
-    }
-
-    fn restart(&mut self, home: &Path, addresses: &[String]) {
-        *self = Self::start(home, self.index, addresses);
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id().cast_signed()), signal).expect("the process is ours");
-    }
-
-    async fn stop(&mut self, signal: Signal) {
-        self.signal(signal);
-        while self.child.try_wait().expect("the process is ours").is_none() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-}
-
-impl Drop for Copy {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -6,7 +6,7 @@
 #[cfg(feature = "ractor-0-16")]
 mod chat;
 mod ephemeral;
-mod examples;
+pub mod examples;
 mod first_program;
 mod outside;
 mod overload;

@@ -5,15 +5,11 @@
 //! process.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use lab::processes::reserve_ports;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use tenure::{Client, Error, TaskSpec};
+use tenure::testing::ProcessCluster;
+use tenure::{Error, TaskSpec};
 
 use super::examples::example;
 use super::outside::{Crate, target};
@@ -38,10 +34,9 @@ fn program(home: &Path) -> PathBuf {
 }
 
 async fn story(program: &Path, home: &Path) {
-    let ports = reserve_ports(3).expect("there are free ports");
-    let addresses: Vec<String> = ports.iter().map(|port| port.address.to_string()).collect();
-    let mut copies: Vec<Service> = (0..3).map(|index| Service::start(program, home, index, &addresses)).collect();
-    let client = Client::connect("thumbnails", &addresses).await.expect("the addresses make sense").timeout(TIMEOUT);
+    let builder = ProcessCluster::builder(program).current_dir(home).env("SESSION_SECONDS", "3600");
+    let mut cluster = builder.timeout(TIMEOUT).start().await.expect("the copies start");
+    let client = cluster.client().timeout(TIMEOUT);
 
     until("all copies run and follow the size", async || {
         client.kv().put("config/size", "256").await?;
@@ -60,8 +55,8 @@ async fn story(program: &Path, home: &Path) {
 
     let leader = client.election("cleaner").leader().await.expect("an answer").expect("one copy cleans up");
     let leader = String::from_utf8_lossy(&leader.value).into_owned();
-    let index = copies.iter().position(|copy| copy.name == leader).expect("it is one of ours");
-    copies.remove(index).kill();
+    let killed = (0..3).find(|index| format!("n{}", index + 1) == leader).expect("it is one of ours");
+    cluster.kill(killed);
 
     let mut results = BTreeSet::new();
     for task in &submitted {
@@ -85,61 +80,12 @@ async fn story(program: &Path, home: &Path) {
     let licences = client.semaphore("codec", 2).acquire(2).await.expect("all licences are free");
     licences.release().await.expect("they are given back");
 
-    copies.iter().for_each(|copy| copy.signal(Signal::SIGTERM));
-    for copy in copies {
-        let told = copy.ended();
+    // Each copy needs a quorum to close its session, also the one that ends last.
+    cluster.restart(killed).await.expect("it starts again");
+    for copy in (0..3).filter(|copy| *copy != killed) {
+        cluster.shutdown(copy).await.expect("it ends");
+        let told = std::fs::read_to_string(cluster.log_file(copy)).expect("it has a log");
         assert!(told.contains("figures of the service: true, of Tenure: true"), "{told}");
-    }
-}
-
-/// A process of the service. It is killed if it is dropped before its end.
-struct Service {
-    name: String,
-    child: Child,
-    told: PathBuf,
-}
-
-impl Service {
-    fn start(program: &Path, home: &Path, index: usize, addresses: &[String]) -> Self {
-        let name = format!("copy-{index}");
-        let told = home.join(&name);
-        let file = File::create(&told).expect("a file for what it says");
-        let child = Command::new(program)
-            .arg(index.to_string())
-            .args(addresses)
-            .current_dir(home)
-            .env("SESSION_SECONDS", "3600")
-            .stdin(Stdio::null())
-            .stderr(file.try_clone().expect("the same file"))
-            .stdout(file)
-            .spawn()
-            .expect("it was built");
-        Self { name, child, told }
-    }
-
-    fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.child.id()).expect("a pid");
-        kill(Pid::from_raw(pid), signal).expect("it runs");
-    }
-
-    fn kill(self) {
-        self.signal(Signal::SIGKILL);
-    }
-
-    /// Waits for the end of the process, and returns its output.
-    fn ended(mut self) -> String {
-        let status = self.child.wait().expect("it is our child");
-        let told = std::fs::read_to_string(&self.told).unwrap_or_default();
-        assert!(status.success(), "{}: {status}\n{told}", self.name);
-        told
-    }
-}
-
-impl Drop for Service {
-    fn drop(&mut self) {
-        // An error means that it has already ended.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::types::{Task, TaskEventKind, TaskState};
-use lab::processes::Settings;
+use harness::Settings;
 
 use crate::command_line::ask;
 use crate::faults::netns::{alone, on_a_network_with};

@@ -24,7 +24,7 @@ use api::types::{
     ClusterProblems, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role, Session, Sessions,
     Status, Task, TaskEventKind, TaskState,
 };
-use lab::processes::{Processes, Settings, StartError};
+use harness::{Processes, Settings, StartError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tenure::builtin::exec::{self, Exec};

@@ -1,9 +1,11 @@
 //! Handles through which other threads reach the actors of a running node.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use protocol::effects::Local;
 use protocol::replica::{Stats, Status};
+use protocol::state::Outlook;
 use protocol::{NodeId, SessionId, replica, worker};
 use ractor::ActorRef;
 use tokio::sync::{oneshot, watch};
@@ -67,6 +69,20 @@ impl Probe {
     /// Shows an inspection the state that stale reads see. Drops it if the node does not hold the log or has stopped.
     pub fn inspect(&self, inspection: election::Inspection) {
         self.election.send(election::Message::Inspect(inspection));
+    }
+
+    /// Returns the work that is due and the next timer. `None` unless the node is the master and has applied its log.
+    pub async fn outlook(&self) -> Option<Outlook> {
+        let (reply, outlook) = oneshot::channel();
+        self.election.send(election::Message::Outlook(reply));
+        outlook.await.ok().flatten()
+    }
+
+    /// Moves the time and the date of a test cluster forward. Returns false if there is no [outlook](Self::outlook).
+    pub async fn skip_time(&self, duration: Duration) -> bool {
+        let (reply, is_skipped) = oneshot::channel();
+        self.election.send(election::Message::SkipTime(duration, reply));
+        is_skipped.await.unwrap_or(false)
     }
 
     /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.

@@ -1,7 +1,8 @@
 //! A service that makes thumbnails, in three identical copies. One process is one copy: the application and a node of Tenure.
 //!
 //! ```text
-//! cargo run -- 0 127.0.0.1:7401 127.0.0.1:7402 127.0.0.1:7403     # copies 1 and 2 in two other terminals
+//! export TENURE_JOIN=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
+//! TENURE_LISTEN=127.0.0.1:7401 TENURE_DATA=data-1 cargo run     # copies 2 and 3 in two other terminals
 //! ```
 //!
 //! | what the service needs | what it uses |
@@ -130,25 +131,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .init();
     let recorder = PrometheusBuilder::new().install_recorder()?;
 
-    let mut arguments = std::env::args().skip(1);
-    let place: usize = arguments.next().ok_or("usage: thumbnails PLACE ADDRESS...")?.parse()?;
-    let copies: Vec<String> = arguments.collect();
-    let name = format!("copy-{place}");
-
     let size = Arc::new(AtomicU32::new(64));
     let (stats, _) = Actor::spawn(None, Stats, ()).await?;
     let node = Node::builder("thumbnails")
-        .data_dir(format!("data-{place}"))
-        .listen(copies.get(place).ok_or("there is no such place")?)
-        .join(&copies)
-        .label("name", &name)
+        .configure_from_env()
         .slots(4)
         .register(Thumbnail { size: size.clone(), stats: stats.clone() })
         .start()
         .await?;
     node.ready().await;
 
-    let client = node.client();
+    let (client, name) = (node.client(), node.name().to_owned());
     // Other copies of this machine see this process end, and the session with it. Elsewhere it ends after this time.
     let seconds = std::env::var("SESSION_SECONDS").map_or(Ok(10), |seconds| seconds.parse())?;
     let session = client.session(Duration::from_secs(seconds)).label(&name).await?;

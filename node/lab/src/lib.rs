@@ -1,4 +1,4 @@
-//! Clusters of real processes on one machine, for `tenure dev`, `tenure demo`, `tenure bench` and the process tests.
+//! The commands that run a cluster on this machine: `tenure dev`, `tenure demo` and `tenure bench`.
 
 #![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]
 
@@ -7,7 +7,6 @@ pub mod bench;
 pub mod demo;
 pub mod dev;
 pub mod process_table;
-pub mod processes;
 
 cli::commands! {
     bench::Args => bench::run,

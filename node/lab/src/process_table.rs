@@ -1,8 +1,7 @@
 //! The nodes of a cluster of child processes, as one table.
 
 use cli::shell::output::{Output, Paint};
-
-use crate::processes::Processes;
+use harness::Processes;
 
 /// Returns the heads and the rows of the table: the addresses of each node, and its role and state at this moment.
 pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'static str>, Vec<Vec<String>>) {

@@ -85,6 +85,21 @@ impl Mark {
     }
 }
 
+/// Makes the kernel kill the process of this command when the thread that starts it ends. The fallback does nothing.
+pub fn end_with_this_thread(command: &mut std::process::Command) {
+    let (system, parent) = (crate::system(), nix::unistd::getpid());
+    let ask = move || {
+        system.die_with_parent()?;
+        // The parent may have ended before the request was made.
+        if nix::unistd::getppid() == parent { Ok(()) } else { Err(nix::errno::Errno::ESRCH.into()) }
+    };
+    #[expect(unsafe_code, reason = "only the child itself can ask for this signal")]
+    // SAFETY: The function only makes system calls.
+    unsafe {
+        std::os::unix::process::CommandExt::pre_exec(command, ask)
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::{self, File};

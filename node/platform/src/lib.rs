@@ -17,6 +17,7 @@ mod launch;
 mod linger;
 #[cfg(target_os = "linux")]
 mod linux;
+pub mod partition;
 mod portable;
 mod sample;
 mod session;
@@ -39,7 +40,7 @@ use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
 pub use self::abort::Abort;
-pub use self::launch::{Command, Launch, Mark};
+pub use self::launch::{Command, Launch, Mark, end_with_this_thread};
 pub use self::linger::Linger;
 pub use self::sample::Sample;
 pub use self::session::{InnerSession, ProcessSession};

@@ -34,6 +34,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use self::compat::SeenVersion;
 pub use self::internals::ClientInternals;
 use crate::actors::{Outbox, Received};
+use crate::coordination::pause::Pause;
 use crate::coordination::session::Session;
 use crate::error::{self, Error};
 use crate::handler::outputs::{StoredAnswer, StoredQuestion};
@@ -135,6 +136,16 @@ pub trait Backend: Send + Sync + 'static {
     /// Asks about the stored outputs of a node. The caller has checked that its user may read them.
     fn ask_stored(&self, _holder: NodeId, _question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
         Box::pin(std::future::ready(StoredAnswer::Unavailable("this client reaches no files of nodes".into())))
+    }
+
+    /// Returns the date, from which the first run of a schedule follows. A test cluster can move it forward.
+    fn date(&self) -> protocol::UnixTime {
+        protocol::UnixTime(actors::unix_ms())
+    }
+
+    /// Returns the switch with which a test cluster pauses the guards of this client.
+    fn pause(&self) -> Option<&Pause> {
+        None
     }
 
     /// Returns the beginning of all names that the calls may use. It is empty unless a token limits them.

@@ -118,7 +118,7 @@ impl Client {
             .await
             .unwrap_or_else(|_| Err(Diagnostic::new(Code::Internal, "cannot resolve the host names of the nodes")))
             .map_err(StartError::new)?;
-        let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure };
+        let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure, hub: None };
         let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);
         let linked = Arc::downgrade(&remote);
         let watch_client = WatchClient::new(move || {

@@ -98,6 +98,9 @@ impl Node {
     }
 
     async fn begin(mut plan: Plan) -> Result<Self, StartError> {
+        if platform::partition::is_possible() {
+            tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
+        }
         let fatal = Fatal::default();
         let service_thread = ServiceThread::start(fatal.clone()).map_err(start_errors::thread)?;
         let file_thread = ServiceThread::named("tenure-files", fatal.clone()).map_err(start_errors::thread)?;

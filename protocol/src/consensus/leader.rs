@@ -325,6 +325,11 @@ impl Consensus {
         }
     }
 
+    /// Moves the replicated time of a leader forward, for tests. The lease and the timers use the local clock.
+    pub fn skip_time(&mut self, duration: std::time::Duration) {
+        self.time_base = self.time_base + duration;
+    }
+
     /// Returns the greatest value that a quorum has reached. `own` is the value of this node.
     pub(super) fn reached(&self, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
         let of = |node: NodeId| {

@@ -103,6 +103,11 @@ impl Batch {
         Ok(())
     }
 
+    /// Returns true if no command waits.
+    pub(super) fn is_empty(&self) -> bool {
+        self.lanes(true).all(|lane| lane.waiting.is_empty())
+    }
+
     /// Returns true if an entry should be made: if the store is not busy with an earlier entry, or if enough bytes are
     /// gathered. While the log has no room, only urgent commands count.
     pub(super) fn is_ready(&self, is_store_busy: bool, has_room: bool) -> bool {

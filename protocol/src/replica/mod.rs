@@ -31,6 +31,7 @@ mod restoration;
 mod snapshots;
 mod stats;
 mod task_times;
+mod time_skips;
 mod upgrade;
 mod voters;
 mod waits;

@@ -140,6 +140,11 @@ impl Actors {
         true
     }
 
+    /// Returns the stamps of the mailboxes whose first letters may run.
+    pub(crate) fn ready_stamps(&self) -> impl Iterator<Item = crate::types::Revision> {
+        self.ready.keys().map(|(_, _, stamp)| *stamp)
+    }
+
     /// Returns the earliest deadline of a reply, a pause or a timer.
     pub(crate) fn next_expiry(&self) -> Option<ClusterTime> {
         self.deadlines.get_min().map(|(at, _)| *at)

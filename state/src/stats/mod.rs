@@ -3,6 +3,7 @@
 //! Reading them takes the same time and memory, however many tasks, kinds and limits there are.
 
 pub(super) mod capacity;
+pub(super) mod outlook;
 pub(super) mod stalls;
 
 use super::{ActorKindView, KindView, LimitView, Room, SetLine, SetPurpose, SetRange, State, Summary};

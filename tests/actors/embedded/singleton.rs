@@ -283,7 +283,7 @@ impl Actor for Journal {
 #[test]
 fn post_stop_gets_its_drain_time_when_all_nodes_stop_together() {
     let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
-    let ports = lab::processes::reserve_ports(3).unwrap();
+    let ports = harness::reserve_ports(3).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
     let is_flushed = Arc::new(Mutex::new(false));
     let start = |address: &String| {

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api::types::Status;
-use lab::processes;
 use tokio::task::JoinHandle;
 
 use crate::support::{TestCluster, sized};
@@ -38,7 +37,7 @@ impl Observer {
         let task = cluster.spawn(async move {
             loop {
                 for node in &nodes {
-                    if let Some(status) = processes::ask::<Status>(*node, "/v1/status").await {
+                    if let Some(status) = harness::ask::<Status>(*node, "/v1/status").await {
                         lock(&notes).add(*node, status);
                     }
                 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
 use api::types::Status;
-use lab::processes::{ReservedPort, reserve_ports};
+use harness::{ReservedPort, reserve_ports};
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
 

@@ -16,9 +16,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::partition;
 use protocol::{Incarnation, NodeId};
 use security::Tls;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -112,7 +112,7 @@ impl Shared {
 /// Asks which process is at an address, without making a link.
 async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> Found {
     let talk = async {
-        let stream = TcpStream::connect(addr).await?;
+        let stream = partition::connect(addr).await?;
         stream::tune(&stream)?;
         let mut stream = HelloStream::connect(tls, stream).await?;
         hello::write(&mut stream, hello).await?;

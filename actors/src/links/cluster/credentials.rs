@@ -14,6 +14,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use platform::partition;
 use security::{Grant, Newcomer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -115,7 +116,7 @@ pub async fn ask_for_credentials(
 ) -> Result<Grant, CredentialsError> {
     let question = Question { cluster_name: newcomer.cluster().to_owned(), name: name.to_owned(), token };
     let ask = async {
-        let mut stream = TcpStream::connect(addr).await?;
+        let mut stream = partition::connect(addr).await?;
         stream::tune(&stream)?;
         stream.write_all(&MAGIC).await?;
         let mut stream = HelloStream::connect_newcomer(newcomer, stream).await?;

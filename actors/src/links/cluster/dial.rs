@@ -25,6 +25,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::partition;
 use protocol::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -195,7 +196,7 @@ async fn connect(addr: SocketAddr) -> Option<TcpStream> {
     let mut tries = JoinSet::new();
     loop {
         if tries.len() < TRIES_MAX {
-            tries.spawn(TcpStream::connect(addr));
+            tries.spawn(partition::connect(addr));
         }
         // If a connection is refused, the machine is reachable, and another attempt would be refused as well.
         if let Ok(answer) = timeout(NEXT_TRY, tries.join_next()).await {

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use platform::partition;
 use protocol::NodeId;
-use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
@@ -63,7 +63,7 @@ impl Suspects {
 
 /// Connects once and returns the result.
 pub(super) async fn ask(addr: SocketAddr) -> Answered {
-    match timeout(ASK_DEADLINE, TcpStream::connect(addr)).await {
+    match timeout(ASK_DEADLINE, partition::connect(addr)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answered::Refused,
         _ => Answered::Otherwise,
     }

@@ -8,6 +8,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use platform::partition::Gate;
 use protocol::wire;
 use ractor_cluster::NetworkStream;
 use security::{Newcomer, Tls};
@@ -87,14 +88,21 @@ impl HelloStream {
 
     pub(super) async fn read_exact(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         match self {
-            Self::Plain(stream) => stream.read_exact(bytes).await.map(drop),
+            Self::Plain(stream) => {
+                stream.read_exact(bytes).await?;
+                Gate::of(stream).opened().await;
+                Ok(())
+            }
             Self::Secure(secure) => or_end(&mut secure.ended, secure.tls.read_exact(bytes)).await.map(drop),
         }
     }
 
     pub(super) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Self::Plain(stream) => stream.write_all(bytes).await,
+            Self::Plain(stream) => {
+                Gate::of(stream).opened().await;
+                stream.write_all(bytes).await
+            }
             Self::Secure(secure) => {
                 secure.tls.write_all(bytes).await?;
                 secure.tls.flush().await

@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use platform::partition;
 use protocol::version::Version;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
@@ -149,7 +150,7 @@ impl Output {
             return Err(refused(Refusal::NotLoopback(addr)));
         }
         let _turn = shared.output.handshakes.acquire().await;
-        let mut stream = TcpStream::connect(addr).await?;
+        let mut stream = partition::connect(addr).await?;
         stream::tune(&stream)?;
         stream.write_all(&magic).await?;
         let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;

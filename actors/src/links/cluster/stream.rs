@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use platform::partition::Gate;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -61,12 +62,14 @@ pub(super) struct Progress {
 pub(super) struct Reader {
     stream: Arc<TcpStream>,
     guard: Arc<Guard>,
+    gate: Gate,
 }
 
 /// The half to which ractor_cluster writes.
 pub(super) struct Writer {
     stream: Arc<TcpStream>,
     guard: Arc<Guard>,
+    gate: Gate,
 }
 
 impl Guard {
@@ -82,8 +85,8 @@ impl Guard {
             writes: AtomicU64::new(0),
             is_writing: AtomicBool::new(false),
         });
-        let reader = Reader { stream: stream.clone(), guard: guard.clone() };
-        let writer = Writer { stream, guard: guard.clone() };
+        let reader = Reader { gate: Gate::of(&stream), stream: stream.clone(), guard: guard.clone() };
+        let writer = Writer { gate: Gate::of(&stream), stream, guard: guard.clone() };
         (guard, reader, writer, ended)
     }
 
@@ -121,6 +124,12 @@ impl Guard {
         Duration::from_millis(self.silent_ms.load(Ordering::Relaxed))
     }
 
+    /// Returns `Ready` unless the partition of a test stalls the stream. A stream that was cut must see its end.
+    fn poll_passable(&self, gate: &mut Gate, cx: &mut Context<'_>) -> Poll<()> {
+        let is_cut = || self.stream.lock().expect("nobody panics under this lock").is_none();
+        if gate.poll_open(cx).is_ready() || is_cut() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
     fn failed(&self, error: &io::Error) {
         let ending = match error.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => Ending::ByPeer,
@@ -132,24 +141,26 @@ impl Guard {
 
 impl AsyncRead for Reader {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, guard, gate } = self.get_mut();
+        ready!(guard.poll_passable(gate, cx));
         loop {
-            let result = match ready!(self.stream.poll_read_ready(cx)) {
-                Ok(()) => read_once(&self.stream, buf.initialize_unfilled()),
+            let result = match ready!(stream.poll_read_ready(cx)) {
+                Ok(()) => read_once(stream, buf.initialize_unfilled()),
                 Err(error) => Err(error),
             };
             match result {
                 Ok(0) => {
-                    self.guard.end(Ending::ByPeer);
+                    guard.end(Ending::ByPeer);
                     return Poll::Pending;
                 }
                 Ok(length) => {
-                    self.guard.reads.fetch_add(1, Ordering::Relaxed);
+                    guard.reads.fetch_add(1, Ordering::Relaxed);
                     buf.advance(length);
                     return Poll::Ready(Ok(()));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    self.guard.failed(&error);
+                    guard.failed(&error);
                     return Poll::Pending;
                 }
             }
@@ -172,10 +183,11 @@ fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
 
 impl Writer {
     fn poll_with(
-        &self,
+        &mut self,
         cx: &mut Context<'_>,
         write: impl Fn(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
+        ready!(self.guard.poll_passable(&mut self.gate, cx));
         loop {
             let result = match self.stream.poll_write_ready(cx) {
                 Poll::Pending => {
@@ -205,7 +217,7 @@ impl Writer {
 
 impl AsyncWrite for Writer {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_with(cx, |stream| stream.try_write(bytes))
+        self.get_mut().poll_with(cx, |stream| stream.try_write(bytes))
     }
 
     /// Writes several TLS records with one system call.
@@ -214,7 +226,7 @@ impl AsyncWrite for Writer {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.poll_with(cx, |stream| stream.try_write_vectored(parts))
+        self.get_mut().poll_with(cx, |stream| stream.try_write_vectored(parts))
     }
 
     fn is_write_vectored(&self) -> bool {

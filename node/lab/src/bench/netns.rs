@@ -27,12 +27,12 @@ use api::types::Role;
 use cli::shell::exit::Exit;
 use cli::shell::output::{Output, ms};
 use cli::shell::signals::Interrupts;
+use harness::Network;
 use sdk::client::Client;
 use tokio::task::JoinHandle;
 
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
-use crate::processes::Network;
 
 /// Measures all figures, with every fault `rounds` times. If the process was interrupted, returns its exit code
 /// instead.

@@ -9,12 +9,12 @@ use api::client::Cluster;
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Role;
+use harness::{Network, Processes, Settings};
 use protocol::Profile;
 use sdk::client::Client;
 use sdk::remote::ClientSettings;
 
 use super::usage::Usage;
-use crate::processes::{Network, Processes, Settings};
 
 /// A cluster and a client of it.
 pub(super) struct Rig {

@@ -18,13 +18,13 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use cli::access::secret;
 use cli::shell::output::Output;
+use harness::Network;
 use protocol::sorting::OrderBy as _;
 use tempfile::TempDir;
 
 use super::figure::{Figure, median};
 use super::rig::Rig;
 use super::{SLOTS_MANY, kv, tasks};
-use crate::processes::Network;
 
 /// The figures of the clusters with or without a secret, of all rounds.
 struct Mode<'a> {

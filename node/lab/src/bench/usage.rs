@@ -1,9 +1,9 @@
 //! Processor time and disk writes of a cluster's processes, as the kernel counts them.
 
+use harness::Processes;
 use nix::unistd::Pid;
 
 use super::figure::Figure;
-use crate::processes::Processes;
 
 /// Processor time and bytes written, of one process or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -7,11 +7,11 @@ use api::client::Cluster;
 use api::cluster::status;
 use api::diagnostic::Diagnostic;
 use api::types::{Status, TaskEventKind};
+use harness::Processes;
 use render::{FRAMES, golden};
 
 use super::faults::{Fault, Late};
 use super::job::{self, Result as Drawn};
-use crate::processes::Processes;
 
 /// One check and its result.
 #[derive(Clone, Debug)]

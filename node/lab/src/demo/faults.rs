@@ -13,6 +13,7 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{TaskEvent, TaskEventKind, millis};
 use cli::shell::output::Paint;
+use harness::Processes;
 use render::FRAMES;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -20,7 +21,6 @@ use tokio::sync::watch;
 use super::job::{self, Open};
 use super::screen::Screen;
 use super::watch::{Reign, Watch};
-use crate::processes::Processes;
 
 /// A fault that the demo can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]

@@ -34,6 +34,7 @@ use cli::shell::frame::Frame as CliFrame;
 use cli::shell::output::{Output, Paint};
 use cli::shell::signals::Interrupts;
 use faults::{Failover, Fault, Faults, Late};
+use harness::{Processes, Settings};
 use job::{Job, Open};
 use protocol::sorting::CollectTree as _;
 use render::{FRAMES, picture};
@@ -43,7 +44,6 @@ use tokio::sync::{mpsc, watch as tokio_watch};
 use watch::Watch;
 
 use crate::process_table::table;
-use crate::processes::{Processes, Settings};
 
 /// A story that the demo can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

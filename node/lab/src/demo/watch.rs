@@ -12,10 +12,9 @@ use std::time::{Duration, Instant};
 
 use api::cluster::status;
 use api::types::{Role, Status};
+use harness::ask;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-
-use crate::processes::ask;
 
 /// A watch over all nodes. It asks each of them again and again, until it is dropped.
 #[derive(Debug)]

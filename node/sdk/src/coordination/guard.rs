@@ -2,13 +2,14 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use protocol::Fence;
 use protocol::state::Condition;
 
 use super::held_right::HeldRight;
+use super::pause::Pauses;
 use crate::coordination::session::Lost;
 
 /// A lock, a leadership or another coordination primitive that this process holds and may lose.
@@ -75,6 +76,7 @@ pub trait Guard: Send + Sync {
 
 /// Runs `work` until a right has ended. `check` decides before every step, and `over` waits for the end.
 pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
+    mut pauses: Pauses<'_>,
     check: impl Fn() -> Result<Duration, Lost>,
     over: impl Fn() -> O,
     work: F,
@@ -83,8 +85,10 @@ pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
     loop {
         let mut turn = pin!(tokio::time::timeout(check()?, over()));
         let step = std::future::poll_fn(|cx| {
+            // A real process can be frozen right after the check, so a test cluster assumes that it was.
+            let is_checked = ready!(pauses.poll_running(cx));
             // This check comes before every poll, because the process may have been paused in between.
-            if let Err(why) = check() {
+            if !is_checked && let Err(why) = check() {
                 return Poll::Ready(Err(why));
             }
             if let Poll::Ready(output) = work.as_mut().poll(cx) {
@@ -120,7 +124,7 @@ impl Guard for HeldRight {
         F: Future + Send,
         F::Output: Send,
     {
-        run_under(|| self.step(), || self.over(), work).await
+        run_under(self.pauses(), || self.step(), || self.over(), work).await
     }
 }
 

@@ -12,6 +12,7 @@ use protocol::state::{Grant, Mode, RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{ClaimHandle, ClaimRequest, WaitLimit};
+use super::pause::Pauses;
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::Watched;
 use crate::coordination::session::{Lost, Session};
@@ -39,6 +40,10 @@ impl HeldRight {
     /// has ended. It is called before every step, and again after the returned time.
     pub(super) fn step(&self) -> Result<Duration, Lost> {
         self.session.step(self.watched.is_over())
+    }
+
+    pub(super) fn pauses(&self) -> Pauses<'_> {
+        self.session.pauses()
     }
 
     /// Waits until the right has ended, and returns the reason.

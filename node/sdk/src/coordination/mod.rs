@@ -15,6 +15,7 @@ pub(crate) mod guard;
 mod held_right;
 mod lock;
 mod once;
+pub mod pause;
 mod queue;
 mod semaphore;
 pub mod session;

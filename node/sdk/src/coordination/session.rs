@@ -10,7 +10,7 @@
 use std::future::IntoFuture;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use actors::Clock;
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::claim_watch::{ClaimWatch, Watched};
+use crate::coordination::pause::Pauses;
 use crate::error::Error;
 
 /// A session, which ties ephemeral keys, locks and other coordination primitives to the life of this process. If the
@@ -232,10 +233,13 @@ impl Session {
     /// # Ok(()) }
     /// ```
     pub async fn lost(&self) -> Lost {
-        let mut told = pin!(self.told());
-        std::future::poll_fn(|cx| match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
-            Ok(_) => told.as_mut().poll(cx),
-            Err(why) => Poll::Ready(why),
+        let (mut told, mut pauses) = (pin!(self.told()), self.pauses());
+        std::future::poll_fn(|cx| {
+            ready!(pauses.poll_running(cx));
+            match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
+                Ok(_) => told.as_mut().poll(cx),
+                Err(why) => Poll::Ready(why),
+            }
         })
         .await
     }
@@ -299,6 +303,10 @@ impl Session {
     /// Returns the clock that measures the session's end.
     pub(crate) fn clock(&self) -> &Clock {
         &self.inside.clock
+    }
+
+    pub(crate) fn pauses(&self) -> Pauses<'_> {
+        Pauses::new(self.inside.client.backend().pause())
     }
 }
 

@@ -101,7 +101,7 @@ impl Client {
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn resume_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
         let ScheduleView { name, schedule, .. } = self.schedule(name).await?;
-        let next = first_tick(&schedule.timing)?;
+        let next = first_tick(self, &schedule.timing)?;
         self.order(ScheduleOperation::Resume { name, next }).await.map(drop)
     }
 
@@ -124,14 +124,14 @@ impl Client {
 
 /// Adds a schedule, or replaces the one with this name.
 pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition) -> Result<(), Error> {
-    let next = first_tick(&schedule.timing)?;
+    let next = first_tick(client, &schedule.timing)?;
     client.order(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
 }
 
 /// Stores a schedule that was read and then edited. Returns false if another client has changed it meanwhile.
 pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
     let ScheduleDetails { name, edition, schedule, .. } = edited;
-    let (next, schedule) = (first_tick(&schedule.timing)?, Box::new(schedule));
+    let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
     // Without an edition, the request is sent for its refusal: the cluster is too old, or the token hides a part.
     match client.order(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next }).await
     {
@@ -169,16 +169,15 @@ pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
 }
 
 /// Returns the first scheduled time of a new schedule.
-fn first_tick(timing: &Timing) -> Result<UnixTime, Error> {
+fn first_tick(client: &Client, timing: &Timing) -> Result<UnixTime, Error> {
     if let Timing::Cron { expression, zone } = timing {
         expression.parse::<Cron>().map_err(Error::Invalid)?;
         api::zones::find(zone).ok_or_else(|| {
             Error::Invalid(format!("there is no time zone `{}`; use for example Europe/Berlin", zone.escape_debug()))
         })?;
     }
-    let now = unix_time(SystemTime::now());
     timing
-        .after(now, cron::next)
+        .after(client.backend().date(), cron::next)
         .ok_or_else(|| Error::Invalid("the schedule has no scheduled time in the future".into()))
 }
 

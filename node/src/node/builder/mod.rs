@@ -2,6 +2,7 @@
 
 mod checks;
 mod doubts;
+mod environment;
 mod rehearsal;
 mod resources;
 
@@ -88,6 +89,7 @@ pub struct Builder {
     store: Option<String>,
     store_config: Option<PathBuf>,
     is_tracing: bool,
+    reads_environment: bool,
 }
 
 /// The way in which commands are started. A wrapped command ends with this process.
@@ -145,6 +147,7 @@ impl Builder {
             store: None,
             store_config: None,
             is_tracing: false,
+            reads_environment: false,
         }
     }
 
@@ -557,7 +560,10 @@ impl Builder {
     /// # Errors
     ///
     /// [`StartError`] if the node did not start. Nothing is left running.
-    pub async fn start(self) -> Result<Node, StartError> {
+    pub async fn start(mut self) -> Result<Node, StartError> {
+        if self.reads_environment {
+            self = self.overridden_by(|name| std::env::var_os(name)).map_err(StartError::new)?;
+        }
         for Diagnostic { message, hint, .. } in self.doubts() {
             tracing::warn!(remedy = hint, "{message}");
         }

@@ -7,9 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use api::diagnostic::{Code, Diagnostic};
+use harness::{ReservedPort, reserve_ports};
 use tempfile::TempDir;
-
-use crate::processes::{ReservedPort, reserve_ports};
 
 /// Three servers on loopback. Dropping them kills their processes.
 pub(super) struct Ensemble {

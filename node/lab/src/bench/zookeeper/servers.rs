@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use harness::{Processes, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::reference::Ensemble;
-use crate::processes::{Processes, Settings};
 
 /// Three servers. Dropping them kills their processes.
 pub(super) enum Servers {

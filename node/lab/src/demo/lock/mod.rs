@@ -21,10 +21,9 @@ use api::diagnostic::{Code, Diagnostic};
 use api::text::counted;
 use api::types::millis;
 use cli::shell::output::{Output, Paint};
+use harness::Processes;
 use serde_json::{Value, json};
 use stage::Stage;
-
-use crate::processes::Processes;
 
 /// One way to guard the effect of a task.
 struct Way {

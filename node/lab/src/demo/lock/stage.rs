@@ -11,6 +11,7 @@ use api::tasks::task;
 use api::text::counted;
 use api::types::{Member, NewTask, Role, TaskEventKind, TaskState, TransferTarget};
 use cli::shell::output::{Output, Paint};
+use harness::Processes;
 use sdk::handler::exec;
 use sdk::handler::exec::Exec;
 
@@ -18,7 +19,6 @@ use super::journal::{BEGINS, ENDS, LOCKS, Line, SCRIPT, UNDER_LOCK, UNLOCKS};
 use super::{Story, Way, failed};
 use crate::demo::job::{self, TIMEOUT};
 use crate::demo::screen::Screen;
-use crate::processes::Processes;
 
 /// The cluster of a story, and the output.
 pub(super) struct Stage<'a> {

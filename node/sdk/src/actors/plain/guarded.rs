@@ -122,7 +122,7 @@ impl<A> Guarded<A> {
             let why = session.lost().await;
             if is_exempt() { std::future::pending().await } else { why }
         };
-        let caught = run_under(check, lost, AssertUnwindSafe(callback).catch_unwind()).await?;
+        let caught = run_under(session.pauses(), check, lost, AssertUnwindSafe(callback).catch_unwind()).await?;
         let outcome =
             caught.unwrap_or_else(|panic| Err(format!("it panicked: {}", actors::panic_message(&*panic)).into()));
         outcome.inspect_err(|why| {

@@ -83,7 +83,8 @@ impl Guard for Shard {
         F: Future + Send,
         F::Output: Send,
     {
-        run_under(|| self.session.step(self.signals.ended.is_cancelled()), || self.lost(), work).await
+        let check = || self.session.step(self.signals.ended.is_cancelled());
+        run_under(self.session.pauses(), check, || self.lost(), work).await
     }
 }
 

@@ -17,6 +17,7 @@ use protocol::version::Version;
 use protocol::worker::{AbortCause, Run};
 use protocol::{Attempt, Fence, SessionId};
 use sdk::client::Backend;
+use sdk::coordination::pause::Pause;
 use sdk::error::Error;
 use sdk::handler::slot::Slot;
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ pub(super) struct Seen {
 /// A call about keys or tasks that can be checked.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
-    /// The number of the node that executed the call.
+    /// The number of the node that executed the call. No node has the number of an external client.
     pub(super) index: usize,
     pub(super) begin: u64,
     pub(super) end: u64,
@@ -157,6 +158,14 @@ impl<B: Backend> Backend for Recorded<B> {
 
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         self.inner.version()
+    }
+
+    fn date(&self) -> protocol::UnixTime {
+        self.inner.date()
+    }
+
+    fn pause(&self) -> Option<&Pause> {
+        self.inner.pause()
     }
 }
 

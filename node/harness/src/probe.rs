@@ -7,8 +7,17 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+
+/// Returns the answer of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
+pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T> {
+    match get(http, path, PROBE_TIMEOUT).await {
+        Ok((200, body)) => serde_json::from_str(&body).ok(),
+        _ => None,
+    }
+}
 
 /// Returns the status and the body of `GET path`.
 pub(super) async fn get(address: SocketAddr, path: &str, timeout: Duration) -> io::Result<(u16, String)> {
@@ -26,6 +35,9 @@ async fn exchange(address: SocketAddr, path: &str) -> io::Result<(u16, String)> 
     let status = head.split_whitespace().nth(1).and_then(|code| code.parse().ok()).ok_or(io::ErrorKind::InvalidData)?;
     Ok((status, body.to_owned()))
 }
+
+/// Time limit for one request to a node.
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const ANSWER_MAX: u64 = 1024 * 1024;
 

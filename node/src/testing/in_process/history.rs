@@ -239,7 +239,8 @@ impl History {
         let calls = self.seen.calls.iter().filter(|call| is_about(call, task)).map(|call| {
             let answer =
                 call.answer.as_ref().map_or_else(|| "outcome unknown".to_owned(), |answer| format!("{answer:?}"));
-            let (name, until) = (&self.names[call.index], time(call.end));
+            let (name, until) =
+                (self.names.get(call.index).map_or("an external client", String::as_str), time(call.end));
             (call.begin, format!("{} to {until} through {name}: {:?}: {answer}", time(call.begin), call.work))
         });
         let starts = self.seen.starts.iter().filter(|start| start.run.grant.attempt.task == task).map(|start| {

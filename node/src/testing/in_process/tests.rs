@@ -1,11 +1,16 @@
+mod chaos;
+mod nodes;
+mod time;
+
 use std::collections::BTreeMap;
 use std::future::IntoFuture as _;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
-use protocol::Revision;
 use protocol::state::{Answer, Query, Stalls, TaskState};
+use protocol::{NodeId, Revision};
 use sdk::client::ClientInternals as _;
+use sdk::handler::task::TaskHandler;
 use sdk::keys::kv::{held, put};
 
 use super::recorder::Call;
@@ -45,7 +50,7 @@ impl TaskHandler for Quick {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kind_without_a_handler_is_found_once() {
     let cluster = TestCluster::builder().nodes(1).register(Quick).start().await.unwrap();
-    let (client, missing) = (cluster.client(0), MissingKinds::new(&cluster.settings.handlers));
+    let (client, missing) = (cluster.client(0), MissingKinds::new(&cluster.common.handlers));
     client.await_newest_version().await.unwrap();
     client.submit::<Quick>(()).needs("zone", "none").await.unwrap();
     client.submit_raw("fax", "").await.unwrap();
@@ -262,7 +267,7 @@ async fn a_right_outlives_the_master_also_where_elections_take_long() {
 
 /// Returns the epoch and the leader that a running node sees.
 fn leadership(cluster: &TestCluster, index: usize) -> (protocol::Epoch, Option<NodeId>) {
-    let State::Up(node_runtime) = &cluster.members[index].state else { panic!("node {index} does not run") };
+    let node_runtime = cluster.members[index].running().expect("the node runs");
     let view = *node_runtime.mastership().borrow();
     (view.epoch, view.leader)
 }

@@ -8,22 +8,27 @@
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
 //! * Nothing is left behind: no process, and no folder unless `--data` names one.
 
+mod chaos;
+mod control;
+mod supervisor;
+
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::types::{Master, Status, millis};
+use api::types::{Status, millis};
 use cli::shell::context::Context;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
-use cli::shell::output::{Format, Output, Paint};
+use cli::shell::output::{Format, Output};
 use cli::shell::signals::Interrupts;
+use harness::{Processes, Settings};
 use serde_json::json;
 
+use self::chaos::FaultName;
+use self::supervisor::Supervisor;
 use crate::process_table::table;
-use crate::processes::{Processes, Settings};
 
 /// Flags of `dev`.
 #[derive(Debug, clap::Args)]
@@ -58,6 +63,17 @@ pub struct Args {
     /// 127.0.0.1:2181]
     #[arg(long, num_args = 0..=1, default_missing_value = "127.0.0.1:2181", value_name = "ADDR")]
     zookeeper: Option<SocketAddr>,
+    /// Inject random faults one at a time, and print each, to see how an application copes with them [default: all
+    /// faults]
+    #[arg(long, num_args = 0.., value_delimiter = ',', value_name = "FAULT,FAULT,…")]
+    chaos: Option<Vec<FaultName>>,
+    /// Seed for `--chaos`; the same seed repeats the same schedule of faults [default: random]
+    #[arg(long, requires = "chaos")]
+    seed: Option<u64>,
+    /// Read faults from stdin, one per line, such as `kill n1` or `partition n1 | n2 n3`, and confirm each with a line
+    /// of JSON
+    #[arg(long, conflicts_with = "chaos")]
+    control: bool,
 }
 
 /// Runs the verb.
@@ -76,6 +92,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     settings.demo_actors = args.demo_actors;
     settings.zookeeper = args.zookeeper;
     settings.http = args.http;
+    settings.has_partitions = args.chaos.is_some() || args.control;
     if let Some(first) = args.http {
         check_http(first, args.n)?;
     }
@@ -102,8 +119,17 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         ));
     }
     introduce(&mut processes, begin.elapsed(), output).await;
+    let supervise = async {
+        let mut supervisor = Supervisor::new(&mut processes, &context, args.no_restart, output).await;
+        match &args.chaos {
+            Some(faults) => chaos::run(&mut supervisor, faults, args.seed, &args.profile).await?,
+            None if args.control => control::run(&mut supervisor).await?,
+            None => {}
+        }
+        supervisor.watch().await
+    };
     let result = tokio::select! {
-        result = watch(&mut processes, &context, args.no_restart, output) => result,
+        Err(error) = supervise => Err(error),
         exit = interrupts.next() => Ok(exit),
     };
     Context::remove_own();
@@ -210,68 +236,6 @@ async fn led(processes: &Processes) -> Option<Status> {
     None
 }
 
-/// Returns the label and the epoch of the master, from the first node that hears one.
-async fn master(processes: &Processes) -> Option<(String, u64)> {
-    for index in 0..processes.len() {
-        if let Some(master) = processes.get::<Master>(index, &status::MASTER.path(())).await
-            && master.master_is_fresh
-        {
-            return Some((master.master_label, master.epoch));
-        }
-    }
-    None
-}
-
-/// Restarts nodes that have ended, and prints each change of the master. Returns only if a node cannot be started, or
-/// ends too often.
-async fn watch(
-    processes: &mut Processes,
-    context: &Context,
-    no_restart: bool,
-    output: &Output,
-) -> Result<Exit, Diagnostic> {
-    let mut known = master(processes).await;
-    let mut restarts: Vec<Vec<Instant>> = vec![Vec::new(); processes.len()];
-    let mut reported = vec![false; processes.len()];
-    loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        context.keep();
-        let heard = master(processes).await;
-        if let Some((label, epoch)) =
-            heard.as_ref().filter(|heard| known.as_ref().is_none_or(|known| heard.1 > known.1))
-        {
-            output.note(format!("{} {label} is master, epoch {epoch}", output.symbol("★")));
-            known = heard;
-        }
-        for index in 0..processes.len() {
-            let Some((status, log)) = processes.ended(index) else { continue };
-            if !reported[index] {
-                reported[index] = true;
-                let what = format!("{} ended ({status})", processes.label(index));
-                output.note(format!("{} {what}", output.paint_err(Paint::Bad, output.symbol("✕"))));
-            }
-            if no_restart {
-                continue;
-            }
-            let recent = &mut restarts[index];
-            recent.retain(|at| at.elapsed() < RESTART_WINDOW);
-            if recent.len() >= RESTARTS_MAX {
-                let diagnostic = Diagnostic::new(
-                    Code::Fatal,
-                    format!("{} ended more than {RESTARTS_MAX} times within a minute", processes.label(index)),
-                );
-                return Err(log.into_iter().fold(diagnostic, Diagnostic::cause));
-            }
-            recent.push(Instant::now());
-            tokio::time::sleep(RESTART_AFTER).await;
-            processes.restart(index)?;
-            reported[index] = false;
-            let text = format!("{} started again, pid {}", processes.label(index), processes.pid(index).unwrap_or(0));
-            output.note(format!("{} {text}", output.paint_err(Paint::Odd, output.symbol("↻"))));
-        }
-    }
-}
-
 /// Maximum number of nodes. Fifty idle ones take 1.5 GiB of memory and a third of a processor. At the start, every node
 /// connects to all others: with two processors, that takes 11 s for 50 nodes, and up to 30 s for 64.
 const NODES_MAX: u8 = 50;
@@ -292,10 +256,3 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Number of tries to find a master, in case it has stepped down just after the cluster was ready.
 const LOOKS: usize = 20;
-
-/// Pause before a node is restarted: long enough to see in another terminal that the cluster works without it.
-const RESTART_AFTER: Duration = Duration::from_secs(2);
-
-const RESTART_WINDOW: Duration = Duration::from_secs(60);
-
-const RESTARTS_MAX: usize = 10;

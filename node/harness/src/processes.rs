@@ -1,8 +1,6 @@
-//! Clusters of child processes, for `dev`, `demo`, `bench` and the tests.
+//! A cluster of child processes, each of which runs one node.
 //!
-//! Each process is one node, so a cluster on one machine is this binary, started several times. The processes are
-//! real. They can be killed, stopped and continued, and they can be restarted with their data. They end when this
-//! process ends, for any reason.
+//! This file starts the processes and observes them. `faults.rs` kills, freezes and partitions them.
 //!
 //! # Invariants
 //!
@@ -10,112 +8,28 @@
 //! * A restarted node has the same addresses and the same data folder.
 //! * Dropping a [`Processes`] kills every child and removes the folder, unless the folder is to be kept.
 
-mod child;
-mod launcher;
-mod netns;
-mod probe;
-
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use api::cluster::status;
-use api::diagnostic::{Code, Diagnostic};
 use api::types::Status;
-use child::Child;
-pub use netns::{Network, NetworkError};
-use nix::sys::signal::Signal;
 use protocol::version::Version;
-pub use sdk::os::ports::{Reserved as ReservedPort, reserve as reserve_ports};
 use serde::de::DeserializeOwned;
 
-/// The settings of a cluster to start.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The binary to start. By default the one that runs now.
-    pub program: PathBuf,
-    /// The cluster's name.
-    pub cluster: String,
-    /// The number of nodes.
-    pub nodes: usize,
-    /// The number of task slots of each node.
-    pub slots: u32,
-    /// True if only the first node offers the GPUs of this machine, so that none has two holders.
-    pub has_one_gpu_node: bool,
-    /// The profile for all timers: `dev`, `lan` or `wan`.
-    pub profile: String,
-    /// True if tasks may run commands.
-    pub allow_exec: bool,
-    /// True if the nodes host the [demo actors](crate::actors).
-    pub demo_actors: bool,
-    /// The folder for the nodes' data and logs. By default a temporary folder, which is removed at the end.
-    pub folder: Option<PathBuf>,
-    /// Additional flags for every node.
-    pub flags: Vec<String>,
-    /// The network in which the nodes run, instead of the machine's loopback interface. Each node has its own
-    /// namespace. The nodes can be reached only from inside of the network ([`Network::inside`]).
-    pub network: Option<Arc<Network>>,
-    /// The address at which the first node answers the clients of ZooKeeper. The others take the next ports. With port 0,
-    /// all take free ones.
-    pub zookeeper: Option<SocketAddr>,
-    /// The address at which the first node serves HTTP, in the same way. By default, all take free ports.
-    pub http: Option<SocketAddr>,
-    /// True if each of the first nodes leads a Unix session. With autogroups, Linux divides the processors between
-    /// sessions, so workers that are added later cannot starve these nodes.
-    pub is_detached: bool,
-}
-
-/// The reason why a cluster did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The operating system refused.
-    #[error("{what}: {error}")]
-    Io {
-        /// The action that failed.
-        what: String,
-        /// The error of the operating system.
-        error: std::io::Error,
-    },
-    /// A node ended before it was ready.
-    #[error("{label} ended before it was ready ({status})")]
-    Ended {
-        /// The name of the node.
-        label: String,
-        /// The exit status of the node.
-        status: String,
-        /// The last lines that the node printed.
-        log: Vec<String>,
-    },
-    /// A node was not ready in time.
-    #[error("{label} is not ready after {waited:?}")]
-    NotReady {
-        /// The name of the node.
-        label: String,
-        /// The time that the node had.
-        waited: Duration,
-        /// The last lines that the node printed, and its own report about its readiness.
-        log: Vec<String>,
-    },
-}
-
-impl From<StartError> for Diagnostic {
-    fn from(error: StartError) -> Self {
-        let diagnostic = Self::new(Code::Fatal, error.to_string());
-        match error {
-            StartError::Io { .. } => diagnostic,
-            StartError::Ended { log, .. } | StartError::NotReady { log, .. } => {
-                log.into_iter().fold(diagnostic, Self::cause)
-            }
-        }
-    }
-}
+use crate::child::Child;
+use crate::error::{StartError, io};
+use crate::probe::{self, PROBE_TIMEOUT, ask};
+use crate::settings::{Application, Settings};
+use crate::{ReservedPort, reserve_ports};
 
 /// A cluster of child processes.
 #[derive(Debug)]
 pub struct Processes {
-    settings: Settings,
-    nodes: Vec<Node>,
+    pub(crate) settings: Settings,
+    pub(crate) nodes: Vec<Node>,
     folder: PathBuf,
     /// Removes the folder when it is dropped.
     temporary: Option<tempfile::TempDir>,
@@ -125,41 +39,20 @@ pub struct Processes {
 
 /// One node of the cluster.
 #[derive(Debug)]
-struct Node {
+pub(crate) struct Node {
     label: String,
     link: SocketAddr,
     http: SocketAddr,
     zookeeper: Option<SocketAddr>,
+    /// The addresses for [`Application::ports`].
+    application_ports: Vec<SocketAddr>,
+    program: PathBuf,
     slots: u32,
-    child: Option<Child>,
-}
-
-impl Settings {
-    /// Returns settings for `nodes` nodes of this binary, with one slot each, the `lan` profile, a temporary folder,
-    /// and no commands as tasks.
-    ///
-    /// # Errors
-    ///
-    /// If the path of this binary is not known.
-    pub fn new(cluster: impl Into<String>, nodes: usize) -> Result<Self, StartError> {
-        let program = std::env::current_exe().map_err(io("find this program"))?;
-        Ok(Self {
-            program,
-            cluster: cluster.into(),
-            nodes,
-            slots: 1,
-            has_one_gpu_node: false,
-            profile: "lan".into(),
-            allow_exec: false,
-            demo_actors: false,
-            folder: None,
-            flags: Vec::new(),
-            network: None,
-            zookeeper: None,
-            http: None,
-            is_detached: false,
-        })
-    }
+    is_ephemeral: bool,
+    pub(crate) child: Option<Child>,
+    pub(crate) is_paused: bool,
+    /// The nodes from which a partition separates this one.
+    pub(crate) unreachable: BTreeSet<usize>,
 }
 
 impl Processes {
@@ -186,26 +79,20 @@ impl Processes {
         let ports = reserve_ports(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
         let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
         let spare = free.split_off(for_nodes);
-        let addresses = match &settings.network {
+        let addresses: Vec<SocketAddr> = match &settings.network {
             None => free,
             Some(network) => {
                 let hosts = (0..settings.nodes).map(|index| network.address(index));
                 hosts.flat_map(|address| PORTS.map(|port| SocketAddr::new(address, port))).collect()
             }
         };
-        let nodes = addresses
-            .chunks_exact(2)
-            .enumerate()
-            .map(|(index, pair)| Node {
-                label: format!("n{}", index + 1),
-                link: pair[0],
-                http: settings.http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port())),
-                zookeeper: settings.zookeeper.map(|first| nth_address(first, index, || spare[index].port())),
-                slots: settings.slots,
-                child: None,
-            })
-            .collect();
-        let mut processes = Self { settings, nodes, folder, temporary, ports };
+        let mut processes = Self { settings, nodes: Vec::new(), folder, temporary, ports };
+        for (index, pair) in addresses.chunks_exact(2).enumerate() {
+            let Settings { http, zookeeper, .. } = processes.settings;
+            let node = processes.push_node(pair[0], pair[1])?;
+            node.http = http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port()));
+            node.zookeeper = zookeeper.map(|first| nth_address(first, index, || spare[index].port()));
+        }
         for index in 0..processes.nodes.len() {
             processes.restart(index)?;
         }
@@ -241,12 +128,43 @@ impl Processes {
     pub async fn ready(&mut self, timeout: Duration) -> Result<(), StartError> {
         let begin = Instant::now();
         for index in 0..self.nodes.len() {
-            while self.nodes[index].child.is_some() && !self.is_ready(index).await {
+            while self.nodes[index].child.is_some() && !(self.is_ready(index).await && self.is_serving(index).await) {
                 self.check_start(index, begin.elapsed(), timeout).await?;
-                tokio::time::sleep(POLL).await;
             }
         }
         Ok(())
+    }
+
+    /// Waits for a node that was just started: until all nodes are [ready](Self::ready), or while another fault lasts,
+    /// until this node answers.
+    ///
+    /// # Errors
+    ///
+    /// If a node ends or takes longer than `timeout`.
+    pub async fn started(&mut self, index: usize, timeout: Duration) -> Result<(), StartError> {
+        if !self.has_fault() {
+            return self.ready(timeout).await;
+        }
+        let begin = Instant::now();
+        while self.nodes[index].child.is_some() && !(self.status(index).await.is_some() && self.is_serving(index).await)
+        {
+            self.check_start(index, begin.elapsed(), timeout).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the application accepts connections at all its own ports.
+    async fn is_serving(&self, index: usize) -> bool {
+        self.closed_port(index).await.is_none()
+    }
+
+    async fn closed_port(&self, index: usize) -> Option<SocketAddr> {
+        for address in &self.nodes[index].application_ports {
+            if tokio::net::TcpStream::connect(address).await.is_err() {
+                return Some(*address);
+            }
+        }
+        None
     }
 
     /// Waits until no node reports a cluster version that is older than the newest one of this program. Before that, a
@@ -266,20 +184,27 @@ impl Processes {
         true
     }
 
+    /// Fails if any node has ended, or if the wait for this node has taken too long. Otherwise waits for a moment.
     async fn check_start(&mut self, index: usize, waited: Duration, timeout: Duration) -> Result<(), StartError> {
-        let node = &mut self.nodes[index];
-        let Some(child) = &mut node.child else { return Ok(()) };
-        let label = node.label.clone();
-        let mut log = child.last_lines(LINES_SHOWN);
-        if let Some(status) = child.ended() {
-            return Err(StartError::Ended { label, status: status.to_string(), log });
+        // An application whose last process fails would otherwise leave the first one waiting for it.
+        let watched = if self.settings.application.is_some() { 0..self.nodes.len() } else { index..index + 1 };
+        for index in watched {
+            if let Some((status, log)) = self.ended(index) {
+                return Err(StartError::Ended { label: self.label(index).to_owned(), status, log });
+            }
         }
         if waited > timeout {
-            if let Ok((_, text)) = probe::get(node.http, "/readyz?verbose", PROBE_TIMEOUT).await {
-                log.extend(text.lines().take(LINES_SHOWN).map(str::to_owned));
+            let node = &self.nodes[index];
+            let mut log = node.child.as_ref().map_or_else(Vec::new, |child| child.last_lines(LINES_SHOWN));
+            match (probe::get(node.http, "/readyz?verbose", PROBE_TIMEOUT).await, self.closed_port(index).await) {
+                (Err(_), _) if self.settings.application.is_some() => log.push(NO_NODE.into()),
+                (Ok((200, _)), Some(port)) => log.push(format!("the program does not listen at its port {port}")),
+                (Ok((_, text)), _) => log.extend(text.lines().take(LINES_SHOWN).map(str::to_owned)),
+                (Err(_), _) => {}
             }
-            return Err(StartError::NotReady { label, waited: timeout, log });
+            return Err(StartError::NotReady { label: node.label.clone(), waited: timeout, log });
         }
+        tokio::time::sleep(POLL).await;
         Ok(())
     }
 
@@ -299,13 +224,61 @@ impl Processes {
     }
 
     /// Starts an ephemeral node on the loopback interface, which joins the original nodes. Returns its index.
-    pub(crate) fn add_worker(&mut self, slots: u32) -> Result<usize, StartError> {
-        let ports = reserve_ports(2).map_err(io("find free ports"))?;
-        let (index, link, http) = (self.nodes.len(), ports[0].address, ports[1].address);
-        self.ports.extend(ports);
-        self.nodes.push(Node { label: format!("n{}", index + 1), link, http, zookeeper: None, slots, child: None });
+    ///
+    /// # Errors
+    ///
+    /// If no port is free, or if the process cannot be started.
+    pub fn add_worker(&mut self, slots: u32) -> Result<usize, StartError> {
+        self.add(|node| (node.slots, node.is_ephemeral) = (slots, true))
+    }
+
+    /// Starts one more node like the original ones. Returns its index.
+    ///
+    /// # Errors
+    ///
+    /// See [`Processes::add_worker`].
+    pub fn add_node(&mut self) -> Result<usize, StartError> {
+        self.add(|_| {})
+    }
+
+    fn add(&mut self, change: impl FnOnce(&mut Node)) -> Result<usize, StartError> {
+        let (index, addresses) = (self.nodes.len(), self.reserve(2)?);
+        change(self.push_node(addresses[0], addresses[1])?);
         self.restart(index)?;
         Ok(index)
+    }
+
+    fn push_node(&mut self, link: SocketAddr, http: SocketAddr) -> Result<&mut Node, StartError> {
+        let index = self.nodes.len();
+        let application_ports = self.reserve(self.settings.application.as_ref().map_or(0, |it| it.ports.len()))?;
+        self.nodes.push(Node {
+            label: format!("n{}", index + 1),
+            link,
+            http,
+            zookeeper: None,
+            application_ports,
+            program: self.settings.program.clone(),
+            slots: self.settings.slots,
+            is_ephemeral: false,
+            child: None,
+            is_paused: false,
+            unreachable: BTreeSet::new(),
+        });
+        // A killed `tenure dev --data` may have left a partition behind.
+        let _ = std::fs::remove_dir_all(self.partition_directory(index));
+        Ok(&mut self.nodes[index])
+    }
+
+    fn reserve(&mut self, count: usize) -> Result<Vec<SocketAddr>, StartError> {
+        let ports = reserve_ports(count).map_err(io("find free ports"))?;
+        let addresses = ports.iter().map(|port| port.address).collect();
+        self.ports.extend(ports);
+        Ok(addresses)
+    }
+
+    /// Sets the binary that a node runs from its next start on.
+    pub fn set_program(&mut self, index: usize, program: PathBuf) {
+        self.nodes[index].program = program;
     }
 
     /// Starts a node, or restarts it with the data that it has left.
@@ -351,82 +324,65 @@ impl Processes {
         change: impl FnOnce(&mut Vec<String>),
     ) -> Result<(), StartError> {
         self.kill(index);
-        let mut args = self.arguments(index);
-        change(&mut args);
-        let log = self.log(index);
         // A cleaner of temporary files may have removed the folder.
         std::fs::create_dir_all(&self.folder).map_err(io(format!("create {}", self.folder.display())))?;
-        let mut wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
-        let program = program.unwrap_or(&self.settings.program);
-        if self.settings.is_detached && index < self.settings.nodes {
-            let (program, parent) = (program.display().to_string(), std::process::id().to_string());
-            wrapper.extend([program, cli::shell::parent::VERB.into(), parent, "--detach".into(), "--".into()]);
+        let program = program.unwrap_or(&self.nodes[index].program);
+        let mut command = self.wrapped(index, program);
+        // The configuration file of this machine belongs to another node.
+        command.env_remove("TENURE_CONFIG").env_remove(platform::partition::VARIABLE);
+        if self.settings.has_partitions {
+            command.env(platform::partition::VARIABLE, self.partition_directory(index));
         }
-        let child = Child::spawn(program, &wrapper, &args, &log).map_err(io(format!("start {}", program.display())))?;
+        match &self.settings.application {
+            Some(application) => self.configure(index, application, &mut command),
+            None => {
+                let mut arguments = self.arguments(index);
+                change(&mut arguments);
+                command.args(arguments);
+            }
+        }
+        let child = Child::spawn(command, &self.log(index)).map_err(io(format!("start {}", program.display())))?;
         self.nodes[index].child = Some(child);
         Ok(())
     }
 
-    /// Kills a node with SIGKILL, and waits until it has ended.
-    pub fn kill(&mut self, index: usize) {
-        self.nodes[index].child = None;
-    }
-
-    /// Kills all nodes with SIGKILL, before it waits for any of them.
-    pub fn kill_all(&mut self) {
-        let all: Vec<usize> = (0..self.nodes.len()).collect();
-        self.kill_together(&all);
-    }
-
-    /// Kills these nodes with SIGKILL, before it waits for any of them.
-    pub(crate) fn kill_together(&mut self, indexes: &[usize]) {
-        for &index in indexes {
-            self.signal(index, Signal::SIGKILL);
+    /// Returns the command that runs the program of a node, in its network namespace and its Unix session.
+    fn wrapped(&self, index: usize, program: &Path) -> Command {
+        let mut wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
+        if self.settings.is_detached && index < self.settings.nodes {
+            let (program, parent) = (program.display().to_string(), std::process::id().to_string());
+            wrapper.extend([program, sdk::handler::exec::WRAPPER.into(), parent, "--detach".into(), "--".into()]);
         }
-        for &index in indexes {
-            self.kill(index);
+        let Some((first, rest)) = wrapper.split_first() else { return Command::new(program) };
+        let mut command = Command::new(first);
+        command.args(rest).arg(program);
+        command
+    }
+
+    /// Passes its arguments and the settings of its node to an application.
+    fn configure(&self, index: usize, application: &Application, command: &mut Command) {
+        let node = &self.nodes[index];
+        let ports = node.application_ports.iter().map(|address| address.port().to_string());
+        command
+            .args(&application.arguments)
+            .env("TENURE_CLUSTER", &self.settings.cluster)
+            .env("TENURE_DATA", self.data_directory(index))
+            .env("TENURE_LISTEN", node.link.to_string())
+            .env("TENURE_ADVERTISE", node.link.to_string())
+            .env("TENURE_HTTP", node.http.to_string())
+            .env("TENURE_JOIN", self.join_list(index).unwrap_or_else(|| node.link.to_string()))
+            .env("TENURE_LABEL", format!("name={}", node.label))
+            .envs(application.ports.iter().zip(ports))
+            .envs(application.variables.iter().cloned());
+        if let Some(directory) = &application.directory {
+            command.current_dir(directory);
         }
     }
 
-    /// Asks all nodes to shut down, and waits until they have ended. Kills the nodes that take longer than
-    /// `timeout`. Returns true if all nodes ended successfully.
-    pub async fn terminate(&mut self, timeout: Duration) -> bool {
-        for index in 0..self.nodes.len() {
-            // A frozen process gets the signal only when it continues.
-            self.signal(index, Signal::SIGTERM);
-            self.signal(index, Signal::SIGCONT);
-        }
-        let begin = Instant::now();
-        while self.nodes.iter_mut().any(Node::is_alive) && begin.elapsed() < timeout {
-            tokio::time::sleep(POLL).await;
-        }
-        let is_well = |node: &mut Node| {
-            node.child.as_mut().is_none_or(|child| child.ended().is_some_and(|status| status.success()))
-        };
-        let all_well = self.nodes.iter_mut().all(is_well);
-        self.kill_all();
-        all_well
-    }
-
-    /// Freezes a node, whatever it is doing.
-    pub fn pause(&mut self, index: usize) {
-        self.signal(index, Signal::SIGSTOP);
-    }
-
-    /// Continues a frozen node.
-    pub fn resume(&mut self, index: usize) {
-        self.signal(index, Signal::SIGCONT);
-    }
-
-    /// Asks one node to shut down, and does not wait.
-    pub fn ask_to_end(&mut self, index: usize) {
-        self.signal(index, Signal::SIGTERM);
-    }
-
-    fn signal(&mut self, index: usize, signal: Signal) {
-        if let Some(child) = &mut self.nodes[index].child {
-            child.signal(signal);
-        }
+    /// Returns the addresses that a node joins. A single node has no other node to join.
+    fn join_list(&self, index: usize) -> Option<String> {
+        let join: Vec<_> = self.nodes.iter().take(self.settings.nodes).map(|node| node.link.to_string()).collect();
+        (index >= self.settings.nodes || join.len() > 1).then(|| join.join(","))
     }
 
     /// Returns true if the process of a node runs or is frozen.
@@ -519,19 +475,34 @@ impl Processes {
         self.folder.join(format!("{}.log", self.nodes[index].label))
     }
 
+    /// Returns the data directory of a node.
+    #[must_use]
+    pub fn data_directory(&self, index: usize) -> PathBuf {
+        self.folder.join(&self.nodes[index].label)
+    }
+
+    /// Returns the address of the port that an application gets in this environment variable.
+    #[must_use]
+    pub fn application_address(&self, index: usize, variable: &str) -> Option<SocketAddr> {
+        let position = self.settings.application.as_ref()?.ports.iter().position(|name| name == variable)?;
+        Some(self.nodes[index].application_ports[position])
+    }
+
+    /// Returns the directory that lists the ports that a node cannot reach.
+    pub(crate) fn partition_directory(&self, index: usize) -> PathBuf {
+        self.folder.join(format!("{}.unreachable", self.nodes[index].label))
+    }
+
     fn arguments(&self, index: usize) -> Vec<String> {
         let node = &self.nodes[index];
-        let is_added = index >= self.settings.nodes;
-        let join: Vec<_> = self.nodes.iter().take(self.settings.nodes).map(|node| node.link.to_string()).collect();
         let mut args: Vec<String> = ["node", "--cluster", &self.settings.cluster].map(String::from).into();
-        if is_added {
+        if node.is_ephemeral {
             args.push("--ephemeral".into());
         } else {
-            args.extend(["--data".into(), self.folder.join(&node.label).display().to_string()]);
+            args.extend(["--data".into(), self.data_directory(index).display().to_string()]);
         }
         args.extend(["--listen".into(), node.link.to_string(), "--http".into(), node.http.to_string()]);
-        // A single node has no other node to join.
-        args.extend((is_added || join.len() > 1).then(|| format!("--join={}", join.join(","))));
+        args.extend(self.join_list(index).map(|list| format!("--join={list}")));
         args.extend(["--label".into(), format!("name={}", node.label)]);
         args.extend(["--slots".into(), node.slots.to_string()]);
         args.extend((self.settings.has_one_gpu_node && index > 0).then(|| "--gpus=0".into()));
@@ -546,7 +517,7 @@ impl Processes {
 }
 
 impl Node {
-    fn is_alive(&mut self) -> bool {
+    pub(crate) fn is_alive(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| child.ended().is_none())
     }
 }
@@ -564,22 +535,8 @@ fn nth_address(first: SocketAddr, index: usize, free: impl FnOnce() -> u16) -> S
     SocketAddr::new(first.ip(), port)
 }
 
-/// Returns the answer of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
-pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T> {
-    match probe::get(http, path, PROBE_TIMEOUT).await {
-        Ok((200, body)) => serde_json::from_str(&body).ok(),
-        _ => None,
-    }
-}
-
-/// Adds the failed action to an error of the operating system.
-fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> StartError {
-    let what = what.into();
-    move |error| StartError::Io { what: format!("cannot {what}"), error }
-}
-
 /// Pause between two checks of a process. It is short compared to everything that is waited for.
-const POLL: Duration = Duration::from_millis(10);
+pub(crate) const POLL: Duration = Duration::from_millis(10);
 
 /// The ports for links and for HTTP if each node has a namespace of its own.
 const PORTS: [u16; 2] = [7400, 8400];
@@ -590,5 +547,5 @@ const START_TRIES: u32 = 3;
 /// Number of lines of a log that an error shows.
 const LINES_SHOWN: usize = 8;
 
-/// Time limit for one request to a node.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The likely cause if an application runs, but has no node at the address that it was given.
+const NO_NODE: &str = "no node answers: the program must call `configure_from_env()` on the builder of its node";

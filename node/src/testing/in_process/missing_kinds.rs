@@ -21,6 +21,11 @@ impl MissingKinds {
         Self { known: Arc::new(Mutex::new(handlers.by_kind().keys().cloned().collect())) }
     }
 
+    /// Notes the kinds that one node has in addition.
+    pub(super) fn add_handlers(&self, handlers: &Registry) {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).extend(handlers.by_kind().keys().cloned());
+    }
+
     /// Warns once of each such kind, until the future is dropped.
     pub(super) async fn watch(self, client: Client) {
         loop {

@@ -10,14 +10,11 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child as Process, Command, ExitStatus, Stdio};
-use std::sync::OnceLock;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use sdk::handler::exec::wrapped_by;
-use sdk::handler::janitor::Janitor;
 
-use super::launcher;
+use super::{launcher, watchdog};
 
 /// A child process, running or ended, in a process group of its own.
 #[derive(Debug)]
@@ -28,30 +25,15 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Starts `program` with `args`, preceded by the arguments of `wrapper`. The child ends with this process. Its
-    /// output is appended to the file `log`.
-    pub(super) fn spawn(program: &Path, wrapper: &[String], args: &[String], log: &Path) -> io::Result<Self> {
+    /// Starts a command. Its process group ends with this process. Its output is appended to the file `log`.
+    pub(super) fn spawn(mut command: Command, log: &Path) -> io::Result<Self> {
         let out = OpenOptions::new().create(true).append(true).open(log)?;
-        let mut command = Command::new(program);
-        // The first wrapper asks for a signal when the parent dies, checks that this process is still the parent, and
-        // becomes the program.
-        command
-            .args(wrapped_by(std::process::id()))
-            .args(wrapper)
-            .arg(program)
-            .args(args)
-            // The configuration file of this machine belongs to another node.
-            .env_remove("TENURE_CONFIG")
-            .stdin(Stdio::null())
-            .stderr(out.try_clone()?)
-            .stdout(out)
-            .process_group(0);
-        if platform::is_portable() && JANITOR.get().is_none() {
-            // If another thread was faster, this janitor is dropped and ends.
-            let _ = JANITOR.set(Janitor::start(program)?);
-        }
+        command.stdin(Stdio::null()).stderr(out.try_clone()?).stdout(out).process_group(0);
+        // This covers the moment until the watchdog knows the child.
+        platform::end_with_this_thread(&mut command);
+        watchdog::start()?;
         let child = Self { process: launcher::spawn(command)?, ended: None, log: log.to_owned() };
-        child.tell_janitor();
+        watchdog::watch(child.group());
         Ok(child)
     }
 
@@ -65,7 +47,7 @@ impl Child {
         if self.ended.is_none() {
             self.ended = self.process.try_wait().ok().flatten();
             if self.ended.is_some() {
-                self.tell_janitor();
+                self.end_group();
             }
         }
         self.ended
@@ -89,7 +71,7 @@ impl Child {
     pub(super) fn wait(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() {
             self.ended = self.process.wait().ok();
-            self.tell_janitor();
+            self.end_group();
         }
         self.ended
     }
@@ -106,11 +88,10 @@ impl Child {
         Pid::from_raw(self.pid().cast_signed())
     }
 
-    /// Tells the janitor if the child runs.
-    fn tell_janitor(&self) {
-        if let Some(janitor) = JANITOR.get() {
-            janitor.note(self.group(), self.ended.is_none());
-        }
+    /// Kills the processes that the child has left behind. While they exist, no other group can have this number.
+    fn end_group(&self) {
+        let _ = killpg(self.group(), Signal::SIGKILL);
+        watchdog::forget(self.group());
     }
 }
 
@@ -119,8 +100,5 @@ impl Drop for Child {
         self.kill();
     }
 }
-
-/// Kills the children if this process is killed. It is started only where the kernel cannot do that.
-static JANITOR: OnceLock<Janitor> = OnceLock::new();
 
 const LOG_TAIL: usize = 64 * 1024;

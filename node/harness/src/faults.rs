@@ -1,0 +1,189 @@
+//! The faults of a cluster of processes: signals, lost disks and network partitions.
+
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+
+use crate::chaos::{Fault, Round};
+use crate::error::{StartError, io};
+use crate::processes::{Node, POLL, Processes};
+
+impl Processes {
+    /// Kills a node with SIGKILL, and waits until it has ended.
+    pub fn kill(&mut self, index: usize) {
+        (self.nodes[index].child, self.nodes[index].is_paused) = (None, false);
+    }
+
+    /// Kills all nodes with SIGKILL, before it waits for any of them.
+    pub fn kill_all(&mut self) {
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        self.kill_together(&all);
+    }
+
+    /// Kills these nodes with SIGKILL, before it waits for any of them.
+    pub fn kill_together(&mut self, indexes: &[usize]) {
+        for &index in indexes {
+            self.signal(index, Signal::SIGKILL);
+        }
+        for &index in indexes {
+            self.kill(index);
+        }
+    }
+
+    /// Asks all nodes to shut down, and waits until they have ended. Kills the nodes that take longer than
+    /// `timeout`. Returns true if all nodes ended successfully.
+    pub async fn terminate(&mut self, timeout: Duration) -> bool {
+        for index in 0..self.nodes.len() {
+            // A frozen process gets the signal only when it continues.
+            self.signal(index, Signal::SIGTERM);
+            self.signal(index, Signal::SIGCONT);
+        }
+        let begin = Instant::now();
+        while self.nodes.iter_mut().any(Node::is_alive) && begin.elapsed() < timeout {
+            tokio::time::sleep(POLL).await;
+        }
+        let is_well = |node: &mut Node| {
+            node.child.as_mut().is_none_or(|child| child.ended().is_some_and(|status| status.success()))
+        };
+        let all_well = self.nodes.iter_mut().all(is_well);
+        self.kill_all();
+        all_well
+    }
+
+    /// Freezes a node, whatever it is doing.
+    pub fn pause(&mut self, index: usize) {
+        self.signal(index, Signal::SIGSTOP);
+        self.nodes[index].is_paused = self.nodes[index].child.is_some();
+    }
+
+    /// Continues a frozen node.
+    pub fn resume(&mut self, index: usize) {
+        self.signal(index, Signal::SIGCONT);
+        self.nodes[index].is_paused = false;
+    }
+
+    /// Asks one node to shut down, and does not wait.
+    pub fn ask_to_end(&mut self, index: usize) {
+        self.signal(index, Signal::SIGTERM);
+    }
+
+    fn signal(&mut self, index: usize, signal: Signal) {
+        if let Some(child) = &mut self.nodes[index].child {
+            child.signal(signal);
+        }
+    }
+
+    /// Asks a node to shut down, and waits until it has ended. Kills it after `timeout`, and then returns false.
+    pub async fn shut_down(&mut self, index: usize, timeout: Duration) -> bool {
+        self.ask_to_end(index);
+        self.resume(index);
+        let begin = Instant::now();
+        while self.is_alive(index) && begin.elapsed() < timeout {
+            tokio::time::sleep(POLL).await;
+        }
+        let has_ended = !self.is_alive(index);
+        self.kill(index);
+        has_ended
+    }
+
+    /// Kills a node and removes its data directory.
+    ///
+    /// # Errors
+    ///
+    /// If the directory cannot be removed.
+    pub fn wipe(&mut self, index: usize) -> Result<(), StartError> {
+        self.kill(index);
+        remove(&self.data_directory(index))
+    }
+
+    /// Interrupts the network between these groups of nodes, in addition to earlier partitions. Nodes in no group, and
+    /// clients, still reach all nodes.
+    ///
+    /// # Errors
+    ///
+    /// If the files that tell the nodes cannot be written.
+    ///
+    /// # Panics
+    ///
+    /// Without [`Settings::has_partitions`](crate::Settings::has_partitions).
+    pub fn partition(&mut self, groups: &[&[usize]]) -> Result<(), StartError> {
+        assert!(self.settings.has_partitions, "these nodes were started without partitions");
+        for (one, other) in crate::chaos::pairs_across(groups).flat_map(|(a, b)| [(a, b), (b, a)]) {
+            let directory = self.partition_directory(one);
+            let file = directory.join(self.link(other).port().to_string());
+            let created = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&file, ""));
+            created.map_err(io(format!("create {}", file.display())))?;
+            self.nodes[one].unreachable.insert(other);
+        }
+        Ok(())
+    }
+
+    /// Ends all partitions.
+    ///
+    /// # Errors
+    ///
+    /// If the files that tell the nodes cannot be removed.
+    pub fn heal(&mut self) -> Result<(), StartError> {
+        for index in 0..self.len() {
+            if !std::mem::take(&mut self.nodes[index].unreachable).is_empty() {
+                remove(&self.partition_directory(index))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if a node is frozen.
+    #[must_use]
+    pub fn is_paused(&self, index: usize) -> bool {
+        self.nodes[index].is_paused
+    }
+
+    /// Returns true if a node is stopped, frozen or partitioned from another one.
+    pub(crate) fn has_fault(&self) -> bool {
+        self.nodes.iter().any(|node| node.child.is_none() || node.is_paused || !node.unreachable.is_empty())
+    }
+
+    /// Begins the fault of a round. A node has `timeout` to shut down.
+    ///
+    /// # Errors
+    ///
+    /// See [`Processes::partition`].
+    pub async fn inject(&mut self, round: &Round, timeout: Duration) -> Result<(), StartError> {
+        match round.fault {
+            Fault::Kill | Fault::KillAll => self.kill_together(&round.victims),
+            Fault::Pause => round.victims.iter().for_each(|&index| self.pause(index)),
+            Fault::Partition => self.partition(&[&round.victims, &round.others])?,
+            Fault::Shutdown => {
+                for &index in &round.victims {
+                    self.shut_down(index, timeout).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends all faults: heals the network, resumes frozen nodes, and restarts stopped ones. Does not wait for them.
+    ///
+    /// # Errors
+    ///
+    /// If a process cannot be started.
+    pub fn recover(&mut self) -> Result<(), StartError> {
+        self.heal()?;
+        for index in 0..self.len() {
+            if self.nodes[index].child.is_none() {
+                self.restart(index)?;
+            } else if self.is_paused(index) {
+                self.resume(index);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn remove(directory: &std::path::Path) -> Result<(), StartError> {
+    match std::fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io(format!("remove {}", directory.display()))(error)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,58 @@
+//! The pause of a node in a test cluster, as the guards of its client see it.
+//!
+//! A test may hold a guard in its own task, which the test cluster cannot stop. So the guard stands still by itself.
+
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker};
+
+use crate::mutex::lock;
+
+/// The switch that pauses all guards of one client.
+#[derive(Debug, Default)]
+pub struct Pause(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    is_paused: bool,
+    /// The number of pauses that have ended.
+    ended: u64,
+    wakers: Vec<Waker>,
+}
+
+impl Pause {
+    /// Begins or ends a pause.
+    pub fn set(&self, is_paused: bool) {
+        let mut state = lock(&self.0);
+        if std::mem::replace(&mut state.is_paused, is_paused) && !is_paused {
+            state.ended += 1;
+            state.wakers.drain(..).for_each(Waker::wake);
+        }
+    }
+}
+
+/// The view that one future has of the pauses. Outside of a test cluster, there are none.
+pub(crate) struct Pauses<'a> {
+    pause: Option<&'a Pause>,
+    /// The number of pauses that had ended when the future was last polled.
+    seen: Option<u64>,
+}
+
+impl<'a> Pauses<'a> {
+    pub(crate) fn new(pause: Option<&'a Pause>) -> Self {
+        Self { pause, seen: None }
+    }
+
+    /// Returns `Pending` during a pause. Otherwise returns true if a pause has interrupted the future since its last
+    /// poll.
+    pub(crate) fn poll_running(&mut self, cx: &Context<'_>) -> Poll<bool> {
+        let Some(pause) = self.pause else { return Poll::Ready(false) };
+        let mut state = lock(&pause.0);
+        if !state.is_paused {
+            return Poll::Ready(self.seen.replace(state.ended).is_some_and(|seen| seen != state.ended));
+        }
+        if !state.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+            state.wakers.push(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+}

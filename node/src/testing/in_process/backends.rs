@@ -1,0 +1,99 @@
+//! The transports of the clients of a test cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::router::Router;
+use actors::{Clock, KeptSession, Remote};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use protocol::client::Work;
+use protocol::state::{Answer, Host, OpenSession};
+use protocol::version::Version;
+use protocol::{SessionId, UnixTime};
+use sdk::client::{self, Backend};
+use sdk::coordination::pause::Pause;
+use sdk::error::Error;
+
+use crate::node::Local;
+
+/// The transport of a node's client, whose guards stand still with the node.
+pub(super) struct OfNode {
+    pub(super) local: Local,
+    pub(super) clock: Clock,
+    pub(super) pause: Arc<Pause>,
+}
+
+/// The transport of a client outside of the nodes.
+pub(super) struct External {
+    pub(super) remote: Remote,
+    pub(super) clock: Clock,
+}
+
+impl Backend for OfNode {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.local.call(work, timeout)
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        self.local.keep(opening, timeout)
+    }
+
+    fn end(&self, session: SessionId) {
+        self.local.end(session);
+    }
+
+    fn host(&self) -> Option<Host> {
+        self.local.host()
+    }
+
+    fn router(&self) -> Option<Router> {
+        self.local.router()
+    }
+
+    fn calls(&self) -> usize {
+        self.local.calls()
+    }
+
+    fn version(&self) -> BoxFuture<'_, Option<Version>> {
+        self.local.version()
+    }
+
+    fn date(&self) -> UnixTime {
+        self.clock.date()
+    }
+
+    fn pause(&self) -> Option<&Pause> {
+        Some(&self.pause)
+    }
+}
+
+impl Backend for External {
+    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        async move { Ok(self.remote.client().call(work, timeout).await?) }.boxed()
+    }
+
+    fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
+        async move { client::kept(self.remote.client().keep(opening, timeout).await?) }.boxed()
+    }
+
+    fn end(&self, session: SessionId) {
+        self.remote.client().end(session);
+    }
+
+    fn host(&self) -> Option<Host> {
+        None
+    }
+
+    fn router(&self) -> Option<Router> {
+        Some(self.remote.router())
+    }
+
+    fn calls(&self) -> usize {
+        self.remote.client().calls()
+    }
+
+    fn date(&self) -> UnixTime {
+        self.clock.date()
+    }
+}

@@ -1,0 +1,232 @@
+//! The faults of a test cluster in one process.
+
+use std::time::Duration;
+
+use api::diagnostic::{Code, Diagnostic};
+use harness::chaos::{Chaos, Fault, Round, names, pairs_across};
+use sdk::error::StartError;
+
+use super::{Member, NodeSettings, TestCluster, check_size};
+use crate::testing::chaos::{self, Target};
+use crate::testing::timeline::Timeline;
+
+/// # Inject faults
+impl TestCluster {
+    /// Runs a workload under a schedule of faults, and returns when the cluster has recovered from the last one.
+    ///
+    /// `workload` is called again and again, with the numbers 0, 1, 2 and so on, and its last call may finish. It should
+    /// do one operation with a client from [`connect`](Self::connect), and note the outcome. Errors are normal during
+    /// faults, so check the outcomes afterwards.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the cluster does not recover within a minute, or if the workload hangs.
+    pub async fn run(&mut self, chaos: Chaos, workload: impl AsyncFnMut(u64)) -> Result<(), StartError> {
+        let schedule = chaos.schedule(self.nodes(), self.profile);
+        chaos::run(self, schedule, workload).await
+    }
+
+    /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close. Its tasks, actors
+    /// and application code are dropped where they wait.
+    pub fn kill(&mut self, index: usize) {
+        self.note("kill", index);
+        self.crash(index);
+    }
+
+    /// Shuts a node down gracefully, like [`Node::shutdown`](crate::Node::shutdown). A paused node is resumed for that.
+    #[doc(alias = "stop")]
+    pub async fn shutdown(&mut self, index: usize, drain: Duration) {
+        self.note("shut down", index);
+        self.members[index].shut_down(drain).await;
+        self.crash(index);
+    }
+
+    /// Restarts a node that was killed or shut down.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the node does not start.
+    ///
+    /// # Panics
+    ///
+    /// If the node is running.
+    pub async fn restart(&mut self, index: usize) -> Result<(), StartError> {
+        assert!(self.members[index].runtime().is_none(), "node {index} is running");
+        self.note("restart", index);
+        self.start_again(index).await
+    }
+
+    /// Restarts a node with other code or settings, to rehearse a deployment. They replace the node's
+    /// [own settings](super::Builder::node), also for later restarts. A node that is running is shut down first.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the node does not start.
+    pub async fn restart_with(
+        &mut self,
+        index: usize,
+        change: impl FnOnce(NodeSettings) -> NodeSettings,
+    ) -> Result<(), StartError> {
+        self.note("deploy to", index);
+        self.own[index] = change(self.common.without_code());
+        self.members[index].shut_down(DRAIN).await;
+        self.crash(index);
+        self.start_again(index).await
+    }
+
+    /// Starts one more node, and returns its number. It runs tasks and actors, but does not become a voter. Pass
+    /// `|node| node` for a node like the others.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the node does not start.
+    pub async fn add_node(&mut self, change: impl FnOnce(NodeSettings) -> NodeSettings) -> Result<usize, StartError> {
+        let (index, own) = (self.nodes(), change(self.common.without_code()));
+        check_size(index + 1)?;
+        self.note("add", index);
+        let member = Member::start(self, index, &own).await?;
+        self.own.push(own);
+        self.members.push(member);
+        self.introduce(index);
+        Ok(index)
+    }
+
+    /// Pauses a node until it is [resumed](Self::resume), like a process that the operating system has stopped.
+    ///
+    /// Its tasks, its actors and its [application code](super::Builder::application) stand still at their next `await`.
+    /// So do the guards of its client, even if the test itself holds them: `run` does not poll its work, and `lost` does
+    /// not return. A thread of `spawn_blocking` cannot be stopped.
+    ///
+    /// A real process can freeze just after it has checked its guard. To show that, the work under a guard is polled
+    /// once more after the pause, before it learns that the guard is lost. Only a fencing token stops such a late write.
+    #[doc(alias = "freeze")]
+    pub fn pause(&mut self, index: usize) {
+        self.note("pause", index);
+        self.members[index].pause();
+    }
+
+    /// Resumes a paused node.
+    pub fn resume(&mut self, index: usize) {
+        self.note("resume", index);
+        self.members[index].resume();
+    }
+
+    /// Simulates a network partition: interrupts all links between these groups of nodes, without closing them. Nodes
+    /// in no group keep all their links.
+    ///
+    /// ```no_run
+    /// # use tenure::testing::TestCluster;
+    /// # async fn example(mut cluster: TestCluster) -> Result<(), Box<dyn std::error::Error>> {
+    /// cluster.partition([&[0], &[1, 2]]);
+    /// assert!(cluster.client(0).kv().put("a", "1").await.is_err(), "no quorum");
+    /// # Ok(()) }
+    /// ```
+    pub fn partition<const GROUPS: usize>(&self, groups: [&[usize]; GROUPS]) {
+        self.timeline.note(format_args!("partition {}", groups.map(names).join(" | ")));
+        self.cut(&groups);
+    }
+
+    /// Restores all links.
+    pub fn heal(&self) {
+        self.timeline.note("heal");
+        self.hub.heal_all();
+    }
+
+    /// Ends all faults: heals partitions, resumes paused nodes and restarts stopped ones. Waits until each node knows a
+    /// working master. Delays and the rates of clocks stay.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if a node does not start, or if the wait takes a minute.
+    pub async fn recover(&mut self) -> Result<(), StartError> {
+        self.timeline.note("recover");
+        Target::recover(self).await
+    }
+
+    /// Delays all messages between this node and the others by this time, in each direction.
+    pub fn lag(&self, index: usize, span: Duration) {
+        self.note(&format!("delay by {span:?} the messages of"), index);
+        for other in (0..self.members.len()).filter(|other| *other != index) {
+            self.hub.lag(self.members[index].node, self.members[other].node, span);
+        }
+    }
+
+    /// Changes the rate of a node's clock. At 1.02, it gains 20 ms per second. The rate affects all timers of the node
+    /// and the sessions of its clients, from the next time that they are set. The cluster tolerates rates from 0.9 to
+    /// 1.1. A restarted node has a correct clock.
+    ///
+    /// # Panics
+    ///
+    /// If the rate is not within 0.1 to 10.
+    pub fn skew(&self, index: usize, rate: f64) {
+        self.note(&format!("run at the rate {rate} the clock of"), index);
+        self.members[index].clock.set_rate(rate);
+    }
+
+    fn crash(&mut self, index: usize) {
+        self.hub.kill(self.members[index].node);
+        self.members[index].kill();
+    }
+
+    async fn start_again(&mut self, index: usize) -> Result<(), StartError> {
+        self.members[index].ended().await;
+        self.members[index] = Member::start(self, index, &self.own[index]).await?;
+        self.introduce(index);
+        Ok(())
+    }
+
+    fn cut(&self, groups: &[&[usize]]) {
+        pairs_across(groups).for_each(|(one, other)| self.hub.cut(self.members[one].node, self.members[other].node));
+    }
+
+    async fn all_know_a_master(&self) {
+        for node in self.members.iter().filter_map(Member::running) {
+            while !node.status().await.is_some_and(|status| status.master_fresh) {
+                tokio::time::sleep(super::POLL).await;
+            }
+        }
+    }
+
+    fn note(&self, fault: &str, index: usize) {
+        self.timeline.note(format_args!("{fault} {}", names(&[index])));
+    }
+}
+
+impl Target for TestCluster {
+    fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    async fn inject(&mut self, round: &Round) -> Result<(), StartError> {
+        for &index in &round.victims {
+            match round.fault {
+                Fault::Partition => self.cut(&[&[index], &round.others]),
+                Fault::Pause => self.members[index].pause(),
+                Fault::Shutdown => {
+                    self.members[index].shut_down(DRAIN).await;
+                    self.crash(index);
+                }
+                _ => self.crash(index),
+            }
+        }
+        Ok(())
+    }
+
+    async fn recover(&mut self) -> Result<(), StartError> {
+        self.hub.heal_all();
+        for index in 0..self.nodes() {
+            self.members[index].resume();
+            if self.members[index].runtime().is_none() {
+                self.start_again(index).await?;
+            }
+        }
+        tokio::time::timeout(RECOVERY, self.all_know_a_master()).await.map_err(|_| {
+            StartError::new(Diagnostic::new(Code::Fatal, format!("the cluster has not recovered within {RECOVERY:?}")))
+        })
+    }
+}
+
+/// The time that the tasks of a node get when a schedule or a deployment shuts it down.
+const DRAIN: Duration = Duration::from_secs(5);
+
+const RECOVERY: Duration = Duration::from_secs(60);

@@ -1,0 +1,206 @@
+//! One node of a test cluster, from a start to its end.
+
+use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::{Clock, Frozen, HistorySettings, NodeRuntime, Settings, Storage, Transport};
+use api::diagnostic::{Code, Diagnostic};
+use futures_util::FutureExt as _;
+use harness::chaos::names;
+use protocol::NodeId;
+use protocol::replica::{Compaction, REPLACE_AFTER};
+use protocol::state::WorkerOffer;
+use sdk::actors::host::{Hosted, Hosts};
+use sdk::client::Client;
+use sdk::coordination::pause::Pause;
+use sdk::error::{Error, StartError};
+use sdk::handler::gpus;
+use sdk::start;
+use tokio::task::JoinHandle;
+
+use super::backends::OfNode;
+use super::recorder::Recorded;
+use super::threads::{Ending, Threads};
+use super::{NAME, NodeSettings, TestCluster, TestNode};
+use crate::node::{Local, builder, drain_hosts};
+use crate::start_errors;
+use crate::tasks::executor::Handlers;
+
+/// A node since its last start.
+pub(super) struct Member {
+    pub(super) node: NodeId,
+    pub(super) clock: Clock,
+    pub(super) client: Client,
+    pause: Arc<Pause>,
+    /// `None` if the node was killed or shut down.
+    process: Option<Process>,
+    /// The threads of a killed node, which may still be ending.
+    remains: Option<(Ending, JoinHandle<()>)>,
+}
+
+/// All that would be in the process of a real node. The fields are dropped in this order.
+struct Process {
+    threads: Threads,
+    hosts: Hosts,
+    frozen: Option<Frozen>,
+    node_runtime: NodeRuntime,
+}
+
+impl Member {
+    /// Starts a node with the data that it has left.
+    pub(super) async fn start(cluster: &TestCluster, index: usize, own: &NodeSettings) -> Result<Self, StartError> {
+        own.check()?;
+        let (common, name, clock) = (&cluster.common, names(&[index]), cluster.clock.sibling());
+        let mut handlers = common.handlers.by_kind().clone();
+        handlers.extend(own.handlers.by_kind().clone());
+        cluster.missing_kinds.add_handlers(&own.handlers);
+        let offer = WorkerOffer {
+            label: name.clone(),
+            labels: own.labels.clone(),
+            slots: own.slots,
+            resources: own.resources.clone(),
+            kinds: handlers.keys().cloned().collect(),
+            ..WorkerOffer::default()
+        };
+        let settings = runtime_settings(cluster, index, offer, clock.clone())?;
+        let threads = Threads::start(&name).map_err(start_errors::thread)?;
+        let handlers = Handlers::new(NAME.to_owned(), handlers, threads.handle().clone());
+        let client_of_handlers = handlers.client();
+        let handlers = Arc::new(Recorded::new(handlers, index, &cluster.recorder));
+        let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
+        tokio::spawn(cluster.recorder.clone().follow(index, node_runtime.mastership()));
+        let pause = Arc::<Pause>::default();
+        let backend = OfNode { local: Local::of(&node_runtime), clock: clock.clone(), pause: pause.clone() };
+        let client = Client::new(Arc::new(Recorded::new(backend, index, &cluster.recorder)), cluster.profile);
+        client_of_handlers.set(client.clone()).expect("a node starts once");
+        let hosts = start_code(cluster, own, &threads, &TestNode { index, client: client.clone() });
+        let node = node_runtime.node();
+        let process = Some(Process { threads, hosts, frozen: None, node_runtime });
+        Ok(Self { node, clock, client, pause, process, remains: None })
+    }
+
+    /// Returns the node, unless it is stopped or paused.
+    pub(super) fn running(&self) -> Option<&NodeRuntime> {
+        self.process.as_ref().filter(|process| process.frozen.is_none()).map(|process| &process.node_runtime)
+    }
+
+    /// Returns the runtime of the application's code, unless the node is stopped.
+    pub(super) fn runtime(&self) -> Option<&tokio::runtime::Handle> {
+        self.process.as_ref().map(|process| process.threads.handle())
+    }
+
+    /// Waits until the node hosts its actors.
+    pub(super) async fn hosts_joined(&self) {
+        if let Some(process) = &self.process {
+            process.hosts.joined().await;
+        }
+    }
+
+    pub(super) fn pause(&mut self) {
+        if let Some(process) = self.process.as_mut().filter(|process| process.frozen.is_none()) {
+            self.pause.set(true);
+            process.threads.pause();
+            process.frozen = Some(process.node_runtime.freeze());
+        }
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.pause.set(false);
+        if let Some(process) = &mut self.process {
+            process.threads.resume();
+            process.frozen = None;
+        }
+    }
+
+    /// Ends the node. The caller has closed its links, so the dropped code cannot release anything in the cluster.
+    pub(super) fn kill(&mut self) {
+        if let Some(Process { threads, hosts, frozen, node_runtime }) = self.process.take() {
+            let ending = threads.kill();
+            drop((hosts, frozen));
+            self.remains = Some((ending, tokio::task::spawn_blocking(move || drop(node_runtime))));
+        }
+        // A guard that the test itself holds now learns that it is lost.
+        self.pause.set(false);
+    }
+
+    pub(super) async fn shut_down(&mut self, drain: Duration) {
+        self.resume();
+        let Some(Process { threads, hosts, node_runtime, .. }) = self.process.take() else { return };
+        let began = std::time::Instant::now();
+        drain_hosts(hosts, &node_runtime, drain, std::future::pending).await;
+        node_runtime.shutdown(drain.saturating_sub(began.elapsed()), std::future::pending(), async {}).await;
+        threads.kill().wait().await;
+    }
+
+    /// Waits until a killed node has released its data directory.
+    pub(super) async fn ended(&mut self) {
+        if let Some((threads, node_runtime)) = self.remains.take() {
+            threads.wait().await;
+            let _ = node_runtime.await;
+        }
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.pause.set(false);
+    }
+}
+
+/// Starts the actors and the application code of a node on its threads.
+fn start_code(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node: &TestNode) -> Hosts {
+    let _inside = threads.handle().enter();
+    let name = names(&[node.index]);
+    for main in cluster.common.applications.iter().chain(&own.applications).cloned() {
+        let (node, name, panic) = (node.clone(), name.clone(), cluster.panic.clone());
+        tokio::spawn(async move {
+            if let Err(payload) = AssertUnwindSafe(async { main(node).await }).catch_unwind().await {
+                let _ = panic.set(format!("the application on {name} panicked: {}", actors::panic_message(&*payload)));
+            }
+        });
+    }
+    tokio::spawn(cluster.missing_kinds.clone().watch(node.client()));
+    let is_replaced = |common: &Hosted| own.hosted.iter().any(|own| own.kind == common.kind);
+    let hosted = cluster.common.hosted.iter().filter(|common| !is_replaced(common)).chain(&own.hosted);
+    Hosts::start(&node.client, &name, hosted.cloned())
+}
+
+fn runtime_settings(
+    cluster: &TestCluster,
+    index: usize,
+    offer: WorkerOffer,
+    clock: Clock,
+) -> Result<Settings, StartError> {
+    let invalid = |why: String| StartError::new(Diagnostic::new(Code::Config, why));
+    offer.resources.check().map_err(|why| invalid(Diagnostic::from(Error::from(why)).message))?;
+    let gpu_ids = gpus::choose(Some(offer.resources.gpus), Vec::new()).map_err(invalid)?;
+    let is_alone = cluster.initial_nodes == 1 && index == 0;
+    let join = (0..cluster.initial_nodes).filter(|_| !is_alone).map(|index| address(index).to_string());
+    Ok(Settings {
+        cluster: NAME.to_owned(),
+        storage: Storage::Folder(cluster.folder.path().join(&offer.label)),
+        transport: Transport::Memory { hub: cluster.hub.clone(), address: Some(address(index)) },
+        join: join.collect(),
+        is_join_recalled: false,
+        had_others: false,
+        notes: actors::Notes::default(),
+        known: Vec::new(),
+        voters: None,
+        profile: cluster.profile,
+        offer,
+        gpu_ids,
+        replace_after: REPLACE_AFTER,
+        history: HistorySettings::default(),
+        cron: api::cron::next,
+        compaction: Compaction::default(),
+        build: builder::build(),
+        clock,
+    })
+}
+
+/// Returns the address of a node. It is only a name for links in memory, and no socket listens there.
+pub(super) fn address(index: usize) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 9_000 + index as u16))
+}

@@ -1,0 +1,250 @@
+//! A cluster of several nodes in one process, to test applications against crashes, pauses and network failures.
+//!
+//! The nodes run the same code as real ones, except for two parts. Their links run through memory and can be
+//! interrupted. There is no gossip, which is only a hint in a real cluster.
+//!
+//! The calls of all clients and the attempts of all workers are recorded, and [`TestCluster::history`] checks them.
+//!
+//! # Invariants
+//!
+//! * After a restart, a killed node has exactly the data that was durable.
+
+mod backends;
+mod faults;
+mod history;
+mod member;
+mod missing_kinds;
+mod recorder;
+mod settings;
+mod threads;
+mod time;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actors::links::memory::Hub;
+use actors::{Clock, MemberUpdate, Remote, RemoteSettings};
+use api::diagnostic::{Code, Diagnostic};
+use harness::chaos::names;
+use protocol::Profile;
+use protocol::effects::Role;
+use sdk::client::Client;
+use sdk::error::{Error, StartError};
+use sdk::start;
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+
+use self::backends::External;
+pub use self::history::History;
+use self::member::{Member, address};
+use self::missing_kinds::MissingKinds;
+use self::recorder::{Recorded, Recorder};
+pub use self::settings::{Builder, NodeSettings, TestNode};
+use super::timeline::Timeline;
+use crate::start_errors;
+
+/// A cluster in this process. Its nodes are numbered from zero. It warns if tasks are waiting for which no handler is
+/// registered.
+///
+/// ```
+/// # use tenure::prelude::*;
+/// # use tenure::testing::TestCluster;
+/// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut cluster = TestCluster::builder().nodes(3).start().await?;
+/// cluster.client(0).kv().put("greeting", "hello").await?;
+/// let master = cluster.master().await;
+/// cluster.kill(master);
+/// let value = cluster.client((master + 1) % 3).kv().get("greeting").await?;
+/// assert_eq!(value.expect("nothing acknowledged is lost").value, "hello");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Each node runs its handlers on a Tokio runtime of its own, which stops and dies with the node. So open connections in
+/// the code of the node that uses them, as a real process would, and do not share a pool between nodes.
+pub struct TestCluster {
+    members: Vec<Member>,
+    /// The number of nodes in the join list.
+    initial_nodes: usize,
+    profile: Profile,
+    common: NodeSettings,
+    /// The additional settings of each node.
+    own: Vec<NodeSettings>,
+    hub: Hub,
+    /// The clock whose date all nodes share.
+    clock: Clock,
+    folder: TempDir,
+    recorder: Arc<Recorder>,
+    missing_kinds: MissingKinds,
+    timeline: Timeline,
+    /// The first panic of application code.
+    panic: Arc<OnceLock<String>>,
+}
+
+impl TestCluster {
+    async fn start(Builder { nodes, profile, common, changes }: Builder) -> Result<Self, StartError> {
+        check_size(nodes)?;
+        common.check()?;
+        let mut own = Vec::from_iter((0..nodes).map(|_| common.without_code()));
+        for (index, change) in changes {
+            if index >= nodes {
+                return Err(invalid(format!("there is no node {index}: the {nodes} nodes are numbered from 0")));
+            }
+            own[index] = change(std::mem::replace(&mut own[index], common.without_code()));
+        }
+        let mut cluster = Self {
+            members: Vec::new(),
+            initial_nodes: nodes,
+            profile,
+            missing_kinds: MissingKinds::new(&common.handlers),
+            common,
+            own,
+            hub: Hub::new(),
+            clock: Clock::rated(),
+            folder: tempfile::tempdir().map_err(start_errors::thread)?,
+            recorder: Arc::default(),
+            timeline: Timeline::new(),
+            panic: Arc::default(),
+        };
+        for index in 0..nodes {
+            let member = Member::start(&cluster, index, &cluster.own[index]).await?;
+            cluster.members.push(member);
+        }
+        cluster.master().await;
+        for member in &cluster.members {
+            member.hosts_joined().await;
+        }
+        Ok(cluster)
+    }
+
+    /// Returns a client that sends its calls through this node. A restarted node has a new client.
+    #[must_use]
+    pub fn client(&self, index: usize) -> Client {
+        self.members[index].client.clone()
+    }
+
+    /// Connects a client from outside of the cluster. It reaches all nodes, whatever is partitioned, and keeps working
+    /// when they restart.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`] if the system has no thread left.
+    pub async fn connect(&self) -> Result<Client, StartError> {
+        let nodes = (0..self.nodes()).map(address).map(|address| (address.to_string(), vec![address])).collect();
+        let (profile, hub) = (self.profile, Some(self.hub.clone()));
+        let settings = RemoteSettings { cluster: NAME.into(), nodes, profile, keyring: None, insecure: false, hub };
+        let remote = Remote::connect(settings).await.map_err(start::node_runtime)?;
+        let backend = External { remote, clock: self.clock.clone() };
+        Ok(Client::new(Arc::new(Recorded::new(backend, usize::MAX, &self.recorder)), profile))
+    }
+
+    /// Returns the number of nodes, including stopped ones.
+    #[must_use]
+    pub fn nodes(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Runs a future on a node. It stands still while the node is paused, and is dropped when the node is killed or has
+    /// shut down. [`Builder::application`] runs code at every start of a node.
+    ///
+    /// # Panics
+    ///
+    /// If the node is stopped.
+    #[track_caller]
+    pub fn spawn<F>(&self, index: usize, future: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.members[index].runtime().unwrap_or_else(|| panic!("node {index} is stopped")).spawn(future)
+    }
+
+    /// Waits until a running node is master, and returns its number. Cancellation safe.
+    pub async fn master(&self) -> usize {
+        loop {
+            for (index, member) in self.members.iter().enumerate() {
+                if let Some(node) = member.running()
+                    && node.status().await.is_some_and(|status| status.role == Role::Leader && status.master_fresh)
+                {
+                    return index;
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Returns the recorded history: the responses to clients, the attempts of workers, and the masters that the nodes
+    /// saw. It also queries the current state of the tasks, which needs a quorum. Cancellation safe.
+    ///
+    /// ```
+    /// # use tenure::prelude::*;
+    /// # use tenure::testing::TestCluster;
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut cluster = TestCluster::builder().nodes(3).start().await?;
+    /// cluster.client(0).kv().put("greeting", "hello").await?;
+    /// let master = cluster.master().await;
+    /// cluster.kill(master);
+    /// cluster.client((master + 1) % 3).kv().get("greeting").await?;
+    /// cluster.history().await?.assert_single_master_per_epoch().assert_linearizable();
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`].
+    pub async fn history(&self) -> Result<History, Error> {
+        let index = self.master().await;
+        let names = (0..self.nodes()).map(|index| names(&[index])).collect();
+        History::new(&self.recorder, names, &self.members[index].client).await
+    }
+
+    /// Tells a node that has started and the others of each other, as far as they are outside of the join list. In a real
+    /// cluster, gossip does that.
+    fn introduce(&self, index: usize) {
+        let others = (0..self.nodes()).filter(|other| *other != index);
+        let pairs = others.flat_map(|other| [(index, other), (other, index)]);
+        for (listener, subject) in pairs.filter(|(_, subject)| *subject >= self.initial_nodes) {
+            let update = MemberUpdate::Was { node: self.members[subject].node, link: address(subject) };
+            self.members[listener].running().into_iter().for_each(|node| node.tell(update));
+        }
+    }
+}
+
+impl Drop for TestCluster {
+    fn drop(&mut self) {
+        let is_failing = std::thread::panicking();
+        if is_failing || self.timeline.has_seed() || self.panic.get().is_some() {
+            self.timeline.print();
+        }
+        if let Some(panic) = self.panic.get().filter(|_| !is_failing) {
+            panic!("{panic}");
+        }
+    }
+}
+
+impl std::fmt::Debug for TestCluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TestCluster").field("nodes", &self.members.len()).finish_non_exhaustive()
+    }
+}
+
+pub(super) fn check_size(nodes: usize) -> Result<(), StartError> {
+    if (1..=NODES_MAX).contains(&nodes) {
+        return Ok(());
+    }
+    Err(invalid(format!("a test cluster has 1 to {NODES_MAX} nodes, not {nodes}")))
+}
+
+fn invalid(why: String) -> StartError {
+    StartError::new(Diagnostic::new(Code::Config, why))
+}
+
+const NAME: &str = "test";
+
+const NODES_MAX: usize = 64;
+
+/// Interval between two checks for a master.
+const POLL: Duration = Duration::from_millis(5);
+
+#[cfg(test)]
+mod tests;

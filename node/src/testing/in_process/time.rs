@@ -1,0 +1,116 @@
+//! Skips the time between the timers of a test cluster.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime};
+
+use actors::Probe;
+use protocol::state::DueWork;
+use sdk::client::ClientInternals as _;
+
+use super::{POLL, TestCluster};
+use crate::tasks::registry::warn;
+
+impl TestCluster {
+    /// Moves the time of the cluster forward, without waiting for it.
+    ///
+    /// The timers in between expire in their order, and the work that each one starts finishes before the time moves on.
+    /// So a day lets an hourly schedule run 24 times, and a workflow can sleep again and again.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use tenure::prelude::*;
+    /// # use tenure::testing::TestCluster;
+    /// const DAY: Duration = Duration::from_secs(24 * 3600);
+    ///
+    /// #[task]
+    /// async fn trial(cx: &TaskCx) -> Result<String, TaskError> {
+    ///     cx.sleep("free month", 30 * DAY).await?;
+    ///     Ok("charged".into())
+    /// }
+    ///
+    /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let cluster = TestCluster::builder().task::<trial>().start().await?;
+    /// let task = cluster.client(0).submit::<trial>(()).await?;
+    /// cluster.advance(30 * DAY).await;
+    /// assert_eq!(task.result().await?, "charged");
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// This moves the sleeps and timeouts of workflows, the timers of durable actors, schedules, retry delays, start
+    /// times, deadlines and the lifetimes of keys. It also moves retention, so the record of a finished task may expire.
+    ///
+    /// Sessions and elections keep real time, so no lock is lost. So do `tokio::time` and `SystemTime::now()`: use
+    /// [`now`](Self::now) for dates. Work that makes no progress for five seconds is left behind, with a warning.
+    ///
+    /// The call waits while the cluster has no master.
+    ///
+    /// # Panics
+    ///
+    /// If the duration is longer than 100 years.
+    pub async fn advance(&self, duration: Duration) {
+        assert!(duration <= ADVANCE_MAX, "a test cluster advances by at most 100 years, not by {duration:?}");
+        self.timeline.note(format_args!("advance the time by {}", api::parse::duration_text(duration)));
+        let (mut left, mut stuck) = (duration, BTreeSet::new());
+        // Only a cluster with its newest version has dates.
+        let _ = self.members[self.master().await].client.await_newest_version().await;
+        loop {
+            let (master, next_timer) = self.finish_due_work(&mut stuck).await;
+            if left.is_zero() {
+                return;
+            }
+            let step = next_timer.map_or(left, |next| next.min(left));
+            let step = if step > 2 * APPROACH { step - APPROACH } else { step };
+            if master.skip_time(step).await {
+                left -= step;
+            }
+        }
+    }
+
+    /// Returns the date in the cluster: the real one, plus all the time that was [advanced](Self::advance).
+    #[must_use]
+    pub fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.clock.date().0)
+    }
+
+    /// Waits until no work is due, except for work that is stuck. Returns the master and the time until the next timer.
+    async fn finish_due_work(&self, stuck: &mut BTreeSet<DueWork>) -> (Probe, Option<Duration>) {
+        let (began, mut changed, mut seen) = (Instant::now(), Instant::now(), BTreeSet::new());
+        loop {
+            let master = self.members[self.master().await].running().expect("the master runs").probe();
+            if let Some(outlook) = master.outlook().await {
+                if outlook.due != seen {
+                    (changed, seen) = (Instant::now(), outlook.due);
+                }
+                if !seen.is_subset(stuck) && (changed.elapsed() > STALL || began.elapsed() > BUSY_MAX) {
+                    warn(&format!("the time of the test cluster advances beside unfinished work: {}", describe(&seen)));
+                    stuck.clone_from(&seen);
+                }
+                if seen.is_subset(stuck) {
+                    return (master, outlook.next_timer);
+                }
+            }
+            tokio::time::sleep(POLL / 5).await;
+        }
+    }
+}
+
+fn describe(work: &BTreeSet<DueWork>) -> String {
+    let described = work.iter().take(5).map(|work| match work {
+        DueWork::Task(task, _) => format!("task {task}"),
+        DueWork::Mailbox(_) => "a message for an actor".to_owned(),
+        DueWork::Timer(_) => "an expired timer".to_owned(),
+    });
+    Vec::from_iter(described).join(", ")
+}
+
+/// The last part of the way to a timer, which is a step of its own. The cluster takes a long step for an outage, and a
+/// scheduled time at its end would count as missed.
+const APPROACH: Duration = Duration::from_secs(1);
+
+/// The time without progress after which work counts as stuck.
+const STALL: Duration = Duration::from_secs(5);
+
+/// The longest wait for a cluster that never runs out of work.
+const BUSY_MAX: Duration = Duration::from_secs(60);
+
+const ADVANCE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);

@@ -1,0 +1,5 @@
+//! Tests of the tools with which users inject faults: `ProcessCluster`, and `tenure dev --chaos` and `--control`.
+
+mod deposits;
+mod dev;
+mod processes;
