@@ -16,6 +16,7 @@ use protocol::{ClusterId, Epoch, NodeId};
 use security::audit;
 use tokio::sync::{oneshot, watch};
 
+use crate::archive::ArchiveHandle;
 use crate::clock;
 use crate::fatal::Fatal;
 use crate::links::{Credit, Links};
@@ -93,6 +94,7 @@ pub(crate) struct Election {
     voters: BTreeSet<NodeId>,
     tree_feed: Option<TreeFeed>,
     history_feed: Option<HistoryFeed>,
+    archive: ArchiveHandle,
 }
 
 impl Recipient for Election {
@@ -134,19 +136,26 @@ impl Recipient for Election {
         if let Some(feed) = &self.history_feed {
             feed.fill(&mut self.driver.machine);
         }
+        self.archive.push(self.driver.machine.take_archive_work(), &self.driver.outbound);
         self.views.show_workers(self.driver.machine.workers());
     }
 }
 
 impl Election {
-    pub(crate) fn new(mut driver: MachineDriver<Replica>, views: Views, history_feed: Option<HistoryFeed>) -> Self {
+    pub(crate) fn new(
+        mut driver: MachineDriver<Replica>,
+        views: Views,
+        history_feed: Option<HistoryFeed>,
+        archive: ArchiveHandle,
+    ) -> Self {
+        driver.machine.follow_archive();
         if history_feed.is_some() {
             driver.machine.follow_tasks();
         }
         driver.machine.offload_above(HEAVY_COST);
         // With the value zero, the first election shows as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
-        Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed }
+        Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed, archive }
     }
 
     fn step(&mut self, input: Input) {

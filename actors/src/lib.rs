@@ -10,6 +10,7 @@
 
 mod actor_thread;
 mod admission;
+mod archive;
 mod client;
 mod clock;
 mod connector;
@@ -34,6 +35,7 @@ mod violations;
 mod worker;
 
 pub use actor_thread::Frozen;
+pub use archive::ArchiveHandle;
 pub use client::{ClientHandle, KeptSession};
 pub use clock::{Clock, now, unix_ms};
 pub use connector::MemberUpdate;

@@ -52,6 +52,36 @@ tests:
           - labels: "{}"
             value: 0
 
+  - name: faults of the archive raise their alerts, but a node that catches up does not
+    interval: 1m
+    input_series:
+      - series: 'tenure_has_master{cluster="photos", instance="a"}'
+        values: "1x180"
+      - series: 'tenure_problems{cluster="photos", instance="a", code="archive-stalled", severity="warning"}'
+        values: "1x180"
+      - series: 'tenure_archive_failing{cluster="photos", instance="a"}'
+        values: "1x180"
+      - series: 'tenure_archive_missing_files{cluster="photos", instance="a"}'
+        values: "4x180"
+      - series: 'tenure_archive_lost_files{cluster="photos", instance="a"}'
+        values: "1x180"
+      - series: 'tenure_archive_failing{cluster="photos", instance="b"}'
+        values: "0x180"
+      - series: 'tenure_archive_missing_files{cluster="photos", instance="b"}'
+        values: "0x139 200-10x20 0x20"
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 150m
+        exp_samples:
+          - labels: '{alertname="TenureArchiveStalled"}'
+            value: 1
+          - labels: '{alertname="TenureArchiveFails"}'
+            value: 1
+          - labels: '{alertname="TenureArchiveIncomplete"}'
+            value: 1
+          - labels: '{alertname="TenureArchiveLost"}'
+            value: 1
+
   - name: schedules, hooks and lasting warnings raise their alerts
     interval: 1m
     input_series:

@@ -45,6 +45,42 @@ groups:
           summary: "{{ $labels.instance }} cannot write its task history"
           description: "Its log has the error. Check the disk, and the folder `history` in its data folder."
 
+      - alert: TenureArchiveStalled
+        expr: max by (cluster) (tenure_problems{code="archive-stalled"} and on (cluster, instance) tenure_has_master == 1)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "finished tasks of {{ $labels.cluster }} cannot move from memory to disk"
+          description: "When they have filled the quota, new tasks are refused. Check the disks and the logs of the voters."
+
+      - alert: TenureArchiveFails
+        expr: tenure_archive_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its archive of finished tasks"
+          description: "Its log has the error. Check the disk, and the directory `archive` in its data directory."
+
+      - alert: TenureArchiveIncomplete
+        expr: tenure_archive_missing_files > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} still lacks {{ $value }} files of the archive"
+          description: "The node fetches them from the other voters. Check its disk and its links if the number does not fall."
+
+      - alert: TenureArchiveLost
+        expr: max by (cluster) (tenure_archive_lost_files) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "no voter of {{ $labels.cluster }} has {{ $value }} files of the archive"
+          description: "The results of their tasks cannot be read. Look for damaged or replaced disks in the logs of the voters."
+
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, sum by (cluster, instance, le) (rate(tenure_store_sync_seconds_bucket[5m]))) > 0.1
         for: 10m
@@ -145,7 +181,8 @@ groups:
           max by (cluster, code) (
             tenure_problems{
               severity="warning",
-              code!~"master-changes|disk|certificate|capacity|backlog|quota|dead-letters|failing-schedule|failed-hook"
+              code!~"master-changes|disk|certificate|capacity|backlog|quota|dead-letters|failing-schedule|failed-hook",
+              code!="archive-stalled"
             } and on (cluster, instance) tenure_has_master == 1
           )
         for: 2h

@@ -7,6 +7,7 @@
 //! The data that these machines replicate is the crate [`state`]. It is re-exported here with its basic modules.
 
 pub mod access;
+pub mod archive;
 pub mod client;
 pub mod consensus;
 pub mod durable;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable::Payload;
 use crate::state::{Answer, Command};
-use crate::{client, consensus, founding, image, master, wire, worker};
+use crate::{archive, client, consensus, founding, image, master, wire, worker};
 
 /// The content of a message. Each variant belongs to the state machine that receives it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum Body {
     ToOutside(worker::Address, master::ToWorker),
     /// The node of an outside worker to the master. Only sent since version 4.
     FromOutside(worker::FromOutside),
+    /// Replica to replica: reports about the archive, and its files. Only sent since version 10.
+    Archive(archive::Message),
 }
 
 /// The priority class of a message. Each link has one flow-control window per class.
@@ -51,7 +53,7 @@ pub enum Class {
     /// Requests, answers, task dispatches and log entries. At most 448 KiB are in flight. If the window is full, the
     /// link is busy.
     Data,
-    /// Chunks of snapshots and backups. At most 512 KiB are in flight. If the window is full, the link is busy.
+    /// Chunks of snapshots, backups and archive files. At most 512 KiB are in flight. If the window is full, the link is busy.
     Bulk,
     /// The messages of [sharded actors](crate::sharding), which are no [`Body`]. At most 256 KiB are in flight, so they
     /// take no credit from the cluster's own messages, and cannot queue up in front of them.
@@ -76,9 +78,11 @@ impl Body {
             Self::ToMaster(worker::ToMaster::Renew { held, .. }) if held.len() <= HELD_MAX => Class::Control,
             Self::ToWorker(master::ToWorker::Welcome { .. }) => Class::Control,
             Self::Founding(_) => Class::Control,
-            Self::Image(image::Message::Chunk { .. }) => Class::Bulk,
-            Self::Image(_) => Class::Control,
-            Self::Response(client::Response { result: Ok(Answer::FrozenChunk(_)), .. }) => Class::Bulk,
+            Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => Class::Bulk,
+            Self::Image(_) | Self::Archive(_) => Class::Control,
+            Self::Response(client::Response {
+                result: Ok(Answer::FrozenChunk(_) | Answer::ArchiveFile(_)), ..
+            }) => Class::Bulk,
             Self::Response(client::Response { result: Ok(Answer::Nodes(nodes)), .. }) if nodes.len() > LISTED_MAX => {
                 Class::Bulk
             }
@@ -127,6 +131,12 @@ impl From<founding::Message> for Body {
 impl From<image::Message> for Body {
     fn from(message: image::Message) -> Self {
         Self::Image(message)
+    }
+}
+
+impl From<archive::Message> for Body {
+    fn from(message: archive::Message) -> Self {
+        Self::Archive(message)
     }
 }
 

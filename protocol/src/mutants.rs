@@ -141,4 +141,10 @@ state::deliberate_bugs! {
     AcceptsLateBatches,
     /// Lets a sender repeat a batch that its host may have handled (H17).
     RepeatsLostBatches,
+    /// Lets archived tasks leave memory as soon as one voter has written them (A1).
+    ArchivesOnOneDisk,
+    /// Lets a keeper report files that it has not written (A1).
+    ReportsUnwritten,
+    /// Changes the voters although the new ones lack the archive (A2).
+    LeavesArchiveBehind,
 }

@@ -14,7 +14,7 @@ use crate::client::Request;
 use crate::message::Body;
 use crate::types::NodeId;
 use crate::worker::{FromOutside, ToMaster};
-use crate::{consensus, founding, image, master};
+use crate::{archive, consensus, founding, image, master};
 
 /// The kind of a process at the other end of a link. With a secret, its certificate proves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -75,6 +75,12 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
         },
         Body::Image(message) => match message {
             image::Message::Want { .. } | image::Message::Chunk { .. } | image::Message::Gone { .. } => false,
+        },
+        Body::Archive(message) => match message {
+            archive::Message::Report(_)
+            | archive::Message::Want { .. }
+            | archive::Message::Part(_)
+            | archive::Message::Lacks(_) => false,
         },
         Body::ToWorker(message) | Body::ToOutside(_, message) => match message {
             master::ToWorker::Here { .. }

@@ -12,6 +12,7 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
     match body {
         Body::Consensus(message) => Local::Replica(replica::Input::Consensus { from, message }),
         Body::Image(message) => Local::Replica(replica::Input::Image { from, message }),
+        Body::Archive(message) => Local::Replica(replica::Input::Archive { from, message }),
         Body::Founding(message) => Local::Replica(replica::Input::Founding { from, message }),
         Body::ToWorker(message) => Local::Worker(worker::Input::Message { from, message }),
         Body::ToMaster(message) => Local::Master(master::Input::Message { from, incarnation, message }),

@@ -49,7 +49,7 @@ impl State {
                     Admission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
                     Admission::Execute => {
                         let executed = self.execute(operation, changes);
-                        let answer = executed.unwrap_or_else(|why| Answer::Refused(storable(self.quota.named_in(why))));
+                        let answer = executed.unwrap_or_else(|why| Answer::Refused(self.refusal(operation, why)));
                         self.clients.keep(*session, *seq, answer.clone());
                         Ok(answer)
                     }
@@ -69,6 +69,10 @@ impl State {
                 Ok(Answer::Ok)
             }
             Command::Ticks(due) => Ok(Answer::Count(self.tick(due, changes))),
+            Command::Archive(command) => {
+                self.tasks.change_archive(*command);
+                Ok(Answer::Ok)
+            }
         };
         self.follow_runs(known, changes);
         self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
@@ -80,6 +84,20 @@ impl State {
         self.answer_actors(known, changes);
         self.settle(before, changes);
         answer.unwrap_or_else(Answer::Refused)
+    }
+
+    /// Completes the reason for a refusal with the facts that the refusing part of the state does not know.
+    fn refusal(&self, operation: &Operation, why: Refused) -> Refused {
+        match (operation, why) {
+            (
+                Operation::Cancel { task, .. } | Operation::Step { task, .. } | Operation::Remedy { task, .. },
+                Refused::NotFound,
+            ) if self.tasks.is_archived(*task) => Refused::Ended,
+            (_, why) if operation.submission().is_some() => {
+                storable(self.tasks.blame_archive(self.quota.named_in(why), self.pressure()))
+            }
+            (_, why) => storable(self.quota.named_in(why)),
+        }
     }
 
     /// Applies the first entry of a new epoch. Renews every session for its full time to live, because sessions could
@@ -169,7 +187,7 @@ impl State {
         }
         let taken = self.bytes();
         let (room, now) = (self.quota.left(taken), self.now());
-        let share = self.share_of_tasks();
+        let (share, pressure) = (self.share_of_tasks(), self.pressure());
         let ceilings = self.prefix_quotas.beside(&self.keys);
         let allowance = Allowance { ceilings, ..Allowance::new(self.quota, taken, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -252,7 +270,8 @@ impl State {
             Operation::Token(operation) => self.tokens.execute(operation, now),
             Operation::DecideHeld(verdict, tasks) => self.tasks.decide_held(*verdict, tasks, step),
             Operation::DeclareDefaults(worker, defaults) => self.nodes.declare(*worker, defaults).map(|()| Answer::Ok),
-            Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks),
+            Operation::Acknowledge(tasks) => self.tasks.acknowledge(tasks, pressure),
+            Operation::RemoveArchived(tasks) => self.tasks.remove_archived(tasks),
             Operation::ForgetTasks(tasks) => self.tasks.forget(tasks),
             Operation::Erase(tasks) => self.tasks.erase(tasks),
             Operation::Pause(operation) => {
@@ -364,14 +383,17 @@ impl State {
     fn expire(&mut self, before: ClusterTime, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         // A session never ends before its deadline in cluster time, even if the proposer names a later time.
         let time = if is_on(Bug::ExpiresEarly) { before + Duration::from_secs(2) } else { before.min(self.time) };
+        let pressure = self.pressure();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.follow_plans(time, step);
         self.tasks.follow_waits(time, step);
-        self.tasks.tend_jobs(time, step);
+        self.tasks.tend_jobs(time, pressure, step);
         self.tasks.unpin();
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
+        self.tasks.sweep(pressure);
+        self.tasks.tend_archive(time, self.quota);
         self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.discard_steps();
         self.tasks.expire_retired_keys(time);
@@ -599,13 +621,16 @@ impl State {
     }
 
     pub(super) fn upcoming(&self) -> Option<ClusterTime> {
-        if self.tasks.next_to_give_way(self.quota, self.bytes_beside_tasks()).is_some() {
+        let pressure = self.pressure();
+        if self.tasks.next_to_give_way(self.quota, pressure.others).is_some() {
             return Some(ClusterTime(0));
         }
         super::earliest([
             self.clients.sessions().next_expiry(),
             self.nodes.sessions().next_expiry(),
             self.tasks.next_expiry(),
+            self.tasks.next_sweep(pressure),
+            self.tasks.next_index_trim(self.quota),
             self.keys.next_expiry(),
             self.counters.next_expiry(),
             self.joins.next_expiry(),

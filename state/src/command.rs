@@ -16,6 +16,7 @@ use super::compat::Offer;
 use super::nodes::defaults::{KindDefaults, defaults_size};
 #[cfg(doc)]
 use super::{Answer, Refused};
+use crate::archive::ArchiveCommand;
 use crate::mutants::{Bug, is_on};
 use crate::numbered::numbered_in_old_form;
 use crate::types::{Attempt, ClusterTime, Fence, Incarnation, JobId, NodeId, Seq, SessionId, TaskId, UnixTime};
@@ -86,6 +87,8 @@ pub enum Command {
     /// Decides about dates of schedules that are due. Answered with [`Answer::Count`]: the number of schedules that
     /// could not go on. Since [`Version::V4`].
     Ticks(Vec<DueDates>),
+    /// A decision of the leader about the archive. Answered with [`Answer::Ok`]. Since [`Version::V10`].
+    Archive(ArchiveCommand),
 }
 
 /// An operation that a client can request.
@@ -241,6 +244,9 @@ pub enum Operation {
         /// The quota in bytes, or `None` to clear it.
         bytes: Option<u64>,
     },
+    /// Removes those of these tasks that are archived, unless a task depends on them. Answered with [`Answer::Count`].
+    /// Since [`Version::V10`].
+    RemoveArchived(Vec<TaskId>),
 }
 
 impl Operation {
@@ -271,7 +277,9 @@ impl Operation {
             Self::Join(join) => 100 + join.name.len(),
             Self::CreateJoinToken(_) => 50,
             Self::Token(operation) => operation.size(),
-            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) | Self::Erase(tasks) => 10 * tasks.len(),
+            Self::ForgetTasks(tasks) | Self::Acknowledge(tasks) | Self::Erase(tasks) | Self::RemoveArchived(tasks) => {
+                10 * tasks.len()
+            }
             Self::DecideHeld(_, tasks) => 10 + 10 * tasks.len(),
             Self::DeclareDefaults(_, defaults) => 20 + defaults_size(defaults),
             Self::SetDate(_) => 10,

@@ -203,6 +203,16 @@ pub enum Tag {
     QueuedSignal,
     /// The quota of a prefix.
     PrefixQuota,
+    /// The settings and the counters of the archive.
+    ArchiveHead,
+    /// A bundle of archived tasks.
+    Bundle,
+    /// The frames of archived tasks that are not on disk yet.
+    ArchiveFrame,
+    /// The bundle and the outcome of archived tasks.
+    ArchivePlace,
+    /// The idempotency key of an archived task.
+    ArchivedKey,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -7,7 +7,7 @@
 //!    of prefixes, and the calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records, unmet needs,
-//!    runners, reports, doubts and acknowledgements of tasks, spent keys, erased tasks, pins, limits, the tasks that name
+//!    runners, reports, doubts and acknowledgements of tasks, spent keys, erased tasks, pins, the archive, limits, the tasks that name
 //!    limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
@@ -44,6 +44,7 @@ use super::nodes::Run;
 use super::nodes::defaults::KindDefaults;
 use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
+use super::tasks::archive::ArchiveItem;
 use super::tasks::features::jobs::JobItem;
 use super::tasks::features::lineages::Successor;
 use super::tasks::features::reports::Notes;
@@ -301,6 +302,8 @@ pub enum Item {
     Erased(u64, TaskId, TaskId),
     /// The quota of a prefix, in bytes.
     PrefixQuota(String, u64),
+    /// A record of the archive. The tasks come before.
+    Archive(ArchiveItem),
 }
 
 /// A record on its way into an image.
@@ -455,6 +458,7 @@ impl Restore {
             | Item::Stopping(..)
             | Item::Successor(..)
             | Item::Erased(..)
+            | Item::Archive(..)
             | Item::Unmet(..) => state.tasks.restore_row(item),
             Item::Defaults(session, defaults) => state.nodes.restore_defaults(session, defaults),
             Item::Payload(payload) => {
@@ -545,7 +549,7 @@ impl<I: Iterator<Item = Entry>> Iterator for Chunks<I> {
     }
 }
 
-fn encode(entry: &Entry) -> Vec<u8> {
+pub(crate) fn encode(entry: &Entry) -> Vec<u8> {
     match entry {
         Entry::Item(item) => {
             wire::encode(item, wire::MAX_ENCODED).expect("limits keep every record below the size of a message")

@@ -141,6 +141,7 @@ pub fn check_forms(forms: &mut Forms) {
     Erased::check_fields(forms);
     Erasures::check_fields(forms);
     PrefixQuota::check_fields(forms);
+    crate::archive::ArchiveStats::check_fields(forms);
     let build = Build { speaks: Version(2), release: "0.2.0".into() };
     forms.add(Build::LABEL, build.to_label().as_bytes());
     let failing = Failing { kind: "resize".into(), since: ClusterTime(1), why: "no space".into() };

@@ -58,6 +58,14 @@ mod tree;
 mod upgrade;
 pub mod waits;
 
+/// The archive: finished tasks that have moved from memory to the disks of the nodes.
+pub mod archive {
+    pub use crate::tasks::archive::{
+        ArchiveCommand, ArchiveMode, ArchiveRead, ArchiveSettings, ArchiveStats, Bundle, Catalog, FileName, FilePart,
+        Files, Frame, Unavailable,
+    };
+}
+
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
@@ -145,6 +153,7 @@ use self::prefix_quotas::PrefixQuotas;
 use self::rights::Rights;
 use self::roster::former_voters::FormerVoters;
 use self::tasks::Tasks;
+use self::tasks::archive::Pressure;
 pub use self::tasks::definition::changes::TaskChanges;
 pub use self::tasks::definition::gpus::{GpuOffer, GpuSet};
 pub use self::tasks::definition::header_bytes;
@@ -226,7 +235,7 @@ impl State {
         }
     }
 
-    /// Answers a query from the current state. Queries that wait for a change are answered at once too: the caller does the waiting.
+    /// Answers a query from memory; see [`Self::archive_read`] for archived tasks. Queries that wait for a change are answered at once too: the caller does the waiting.
     #[must_use]
     pub fn query(&self, query: &Query) -> Answer {
         match query {
@@ -336,6 +345,8 @@ impl State {
             Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),
             Query::Erasures { after } => Answer::Erasures(Box::new(self.erasures(*after))),
             Query::Version => Answer::Version(self.version),
+            Query::Archive => Answer::Archive(Box::new(self.archive_stats())),
+            Query::ArchiveFile { .. } => Answer::ArchiveFile(None),
         }
     }
 
@@ -410,10 +421,21 @@ impl State {
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
         let has_place = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
-        operation.submission().is_some_and(|submission| !self.tasks.has_room(submission, self.quota))
+        let is_short = |submission| !self.tasks.has_room(submission, self.quota) || self.waits_for_archive(submission);
+        operation.submission().is_some_and(is_short)
             || (matches!(operation, Operation::Replay(_))
                 && self.tasks.backlog() > self.tasks.backlog_limit(self.quota))
             || (is_on(Bug::FullForAll) && !has_place())
+    }
+
+    /// Returns true if these tasks fit only after finished ones have moved to the archive, which is under way.
+    fn waits_for_archive(&self, submission: Submission<'_>) -> bool {
+        let room = || self.quota.left(self.bytes()).min(self.share_of_tasks().left());
+        self.tasks.is_making_room(self.pressure()) && self.tasks.weight_of(submission) > room()
+    }
+
+    fn pressure(&self) -> Pressure {
+        Pressure { quota: self.quota, others: self.bytes_beside_tasks(), now: self.time }
     }
 
     /// Returns true if this is the id of a live node session.

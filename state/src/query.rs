@@ -330,6 +330,16 @@ pub enum Query {
     },
     /// The quotas of all prefixes. Answered with [`Answer::PrefixQuotas`]. Since [`Version::V9`].
     PrefixQuotas,
+    /// The size and the condition of the archive. Answered with [`Answer::Archive`]. Since [`Version::V10`].
+    Archive,
+    /// A part of the first file of the archive from this bundle on, for a backup. A replica answers with
+    /// [`Answer::ArchiveFile`]. Since [`Version::V10`].
+    ArchiveFile {
+        /// The number of the bundle.
+        bundle: u64,
+        /// The position in the file of that bundle, in bytes. A later file is read from its beginning.
+        offset: u64,
+    },
 }
 
 impl Query {

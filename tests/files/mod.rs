@@ -1,5 +1,6 @@
-//! Tests of the files of tasks: outputs, logs and the history.
+//! Tests of the files of tasks: outputs, logs, the history and the archive.
 
+mod archive;
 mod copies;
 mod disk;
 mod erasure;

@@ -27,7 +27,7 @@ import quiet_watches
 import schedules
 import sleepers
 import upgrade
-from files import bucket, lost_machine, output_flood, output_rate
+from files import bucket, lost_machine, output_flood, output_rate, sustained
 
 LOADS = {
     "busy-machine": busy_machine,
@@ -41,6 +41,7 @@ LOADS = {
     "output-rate": output_rate,
     "output-flood": output_flood,
     "bucket": bucket,
+    "sustained": sustained,
     "map": map_job,
     "job-faults": job_faults,
     "job-results": job_results,

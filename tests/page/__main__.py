@@ -29,6 +29,7 @@ import overview
 import resources
 import steps
 import tasks
+import throughput
 import views
 from browser import Browser
 from cluster import Cluster
@@ -56,6 +57,7 @@ def main(binary: str, pictures: Path) -> None:
         logs.check(browser, node)
         lists.check(browser, node)
         morning.check(browser, node)
+        throughput.check(browser, cluster)
 
         overview.lose_quorum(browser, cluster)
         master = cluster.master()

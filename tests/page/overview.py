@@ -18,6 +18,7 @@ def check(browser: Browser, node: str) -> None:
     problem(browser, node)
     skipping_schedule(browser, node)
     charts(browser)
+    storage(browser)
     unchecked(browser)
     # A node without the log may have no list of voters.
     browser.intercept("/v1/status", "Response.json({ ...await (await real()).json(), voters: [] })")
@@ -61,6 +62,23 @@ def charts(browser: Browser) -> None:
     assert levels == "0 10 20 30 40 0 500 1K 1.5K 2K 0 1", levels
     assert browser.count(".plot .good") >= 120 and browser.count(".charts .scale text") >= 3 * 4
     browser.look("hour")
+
+
+def storage(browser: Browser) -> None:
+    """The overview shows memory and the archive, and how far back a trimmed archive reaches."""
+    browser.expect("% of the quota", "Archive", within="#storage")
+    sizes = {"is_on": True, "tasks": 5000, "disk_bytes": 3 << 29, "retained_max_bytes": 1 << 30}
+    whole = {**sizes, "retention_ms": 7 * 86_400_000, "trimmed_to_ms": None}
+    for archive, text in (
+        ({"is_on": False, "tasks": 0}, "off: finished tasks stay in memory"),
+        (whole, "5,000 tasks, 1.5 GiB on disk"),
+        ({**whole, "trimmed_to_ms": 7_200_000}, "7 days ⚠ trimmed to 2 h by the size limit of 1.0 GiB"),
+    ):
+        status = f"{{ ...await (await real()).json(), archive: {json.dumps(archive)} }}"
+        browser.intercept("/v1/status", f"Response.json({status})")
+        browser.go("overview")
+        browser.expect(text, within="#storage")
+    browser.look("storage")
 
 
 def unchecked(browser: Browser) -> None:

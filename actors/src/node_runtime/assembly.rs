@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use super::copy_check::{known, look_for_original, refuse_copy};
 use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
+use crate::archive::{ArchiveHandle, ArchiveThread};
 use crate::client::ClientHandle;
 use crate::connector;
 use crate::election::{self, Election, KnownMaster, Views};
@@ -47,6 +48,7 @@ pub(super) struct Parts {
     pub(super) client: ClientHandle,
     pub(super) store: StoreHandle,
     pub(super) history: Option<HistoryHandle>,
+    pub(super) archive: ArchiveHandle,
     pub(super) election: Mailbox<election::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
@@ -66,6 +68,7 @@ pub(super) struct Inside {
     supervisor: ActorRef<Stopping>,
     store: StoreThread,
     history: Option<HistoryThread>,
+    archive: ArchiveThread,
 }
 
 impl Built for Inside {
@@ -106,10 +109,14 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let clock = settings.clock.clone();
     let outbound = Outbound::new(node, incarnation, clock.clone(), Arc::clone(&links), Some(store.handle()));
     assert!(late.set(outbound.clone()).is_ok(), "set once");
-    let history = match &settings.storage {
-        Storage::Folder(folder) => HistoryThread::start(folder, settings.history, outbound.clone(), fatal.clone())?,
+    let data = match &settings.storage {
+        Storage::Folder(folder) => Some(folder.as_path()),
         Storage::Memory => None,
     };
+    let history = data.map(|data| HistoryThread::start(data, settings.history, outbound.clone(), fatal.clone()));
+    let history = history.transpose()?.flatten();
+    let archive = ArchiveThread::start(data, settings.archive, outbound.clone(), fatal.clone())?;
+    let violations = Violations::new(data);
 
     let now = clock.now();
     let Settings {
@@ -168,10 +175,6 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if is_left_behind || worker.is_some() {
         replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
     }
-    let violations = Violations::new(match &settings.storage {
-        Storage::Folder(folder) => Some(folder.as_path()),
-        Storage::Memory => None,
-    });
     let views =
         Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
     let master = master::Mastership::new(node, profile);
@@ -182,7 +185,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
     let history_feed = history.as_ref().and_then(HistoryThread::feed);
-    let election = Mailbox::spawn(Election::new(driver, views.clone(), history_feed), parent()).await;
+    let election =
+        Mailbox::spawn(Election::new(driver, views.clone(), history_feed, archive.handle.clone()), parent()).await;
     let master = Mailbox::spawn(Master::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
@@ -222,6 +226,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         has_secret,
         outbound,
         history: history.as_ref().map(|history| history.handle(client.clone())),
+        archive: archive.handle.clone(),
         client,
         store: store.handle(),
         election,
@@ -233,13 +238,13 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         fatal,
         timeout,
     };
-    Ok(Inside { parts, links, supervisor, store, history })
+    Ok(Inside { parts, links, supervisor, store, history, archive })
 }
 
 /// Closes the links with a leave message, then stops the actors, then the store. In this order, nothing is acknowledged
 /// without the store.
 pub(super) async fn end(inside: Inside) {
-    let Inside { parts, links, supervisor, store, history } = inside;
+    let Inside { parts, links, supervisor, store, history, archive } = inside;
     let _ = supervisor.cast(Stopping);
     links.shutdown().await;
     let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
@@ -247,6 +252,7 @@ pub(super) async fn end(inside: Inside) {
         // The store still locks the folder. If the disk hangs, the next start takes the tasks from the log.
         let _ = tokio::time::timeout(STOP_MAX, history.finish()).await;
     }
+    let _ = tokio::time::timeout(STOP_MAX, archive.finish()).await;
     drop(parts);
     drop(store);
 }

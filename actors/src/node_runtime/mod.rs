@@ -115,6 +115,12 @@ impl NodeRuntime {
         self.parts.history.clone()
     }
 
+    /// Returns a handle to this node's files of the archive.
+    #[must_use]
+    pub fn archive(&self) -> crate::ArchiveHandle {
+        self.parts.archive.clone()
+    }
+
     /// Returns a watch of the current leader and of this node's role.
     #[must_use]
     pub fn mastership(&self) -> watch::Receiver<KnownMaster> {

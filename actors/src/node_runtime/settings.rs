@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::archive::ArchiveSettings;
 use protocol::state::WorkerOffer;
 use protocol::version::Build;
 use protocol::{NodeId, Profile, replica};
@@ -52,6 +53,8 @@ pub struct Settings {
     pub compaction: replica::Compaction,
     /// The bounds of the task history. A node without a data folder keeps none.
     pub history: HistorySettings,
+    /// The settings that this node proposes for the archive.
+    pub archive: ArchiveSettings,
     /// The build of this node, which the other nodes learn.
     pub build: Build,
     /// The clock of the node's timers.

@@ -48,7 +48,7 @@ pub use note::Note;
 pub(crate) use note::Noting;
 pub use recovery::{Recovery, RecoveryError, complete_recovery};
 pub use repair::{Replaced, has_given_up, has_log, open_or_replace};
-pub use restoration::{RestoreError, restore};
+pub use restoration::{Restoration, RestoreError, restore};
 pub use thread::{StoreEvent, StoreHandle, StoreThread};
 
 /// A store for the data that a node needs after a restart.

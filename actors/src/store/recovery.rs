@@ -24,6 +24,7 @@ use protocol::version::Version;
 
 use super::disk::{DiskStore, FILE, JOURNAL};
 use super::folder::{self, Folder};
+use super::spare::ARCHIVE;
 use super::{Change, LogStore, Note, StoreError, salvage};
 
 /// A data folder that can be recovered. It stays locked until this is dropped.
@@ -91,24 +92,29 @@ impl Recovery {
     /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
     pub fn finish(&self, new: Successor, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { folder, remembered, .. } = self;
-        begin_anew(folder, remembered.succeeded_by(new, unix_ms), remembered.state.successor_version(), name, unix_ms)
+        let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
+        begin_anew(folder, new, None, name, unix_ms)
     }
 }
 
 /// Replaces the files in the folder by those of a new cluster with this name. Returns the folder with the old files.
+/// Without a new `archive`, the present one stays.
 ///
 /// # Errors
 ///
 /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
 pub(super) fn begin_anew(
     folder: &Folder,
-    new: Durable,
-    version: Version,
+    (new, version): (Durable, Version),
+    archive: Option<&Path>,
     name: &str,
     unix_ms: u64,
 ) -> Result<PathBuf, StoreError> {
     let draft = new_draft(folder)?;
-    let written = write_files(&draft, new, version, name, unix_ms);
+    let written = write_files(&draft, new, version, name, unix_ms).and_then(|()| {
+        let Some(archive) = archive else { return Ok(()) };
+        rename(archive, &draft.join(NEW).join(ARCHIVE)).and_then(|()| folder::sync(&draft.join(NEW)))
+    });
     if let Err(error) = written.and_then(|()| rename(&draft, &folder.file(EXCHANGE))) {
         // Usually the disk is full. The node that uses the folder next needs the room.
         let _ = remove(&draft);
@@ -140,7 +146,7 @@ pub(super) fn complete(folder: &Folder) -> Result<Option<PathBuf>, StoreError> {
         return Ok(None);
     }
     let files = exchange.join(NEW);
-    for name in [FILE, JOURNAL, NAME, MEMBERS, JOIN] {
+    for name in [ARCHIVE, FILE, JOURNAL, NAME, MEMBERS, JOIN] {
         let (new, place) = (files.join(name), folder.file(name));
         // While the new file is still here, its place in the data folder has the old file or none.
         if !new.exists() {

@@ -11,11 +11,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use protocol::archive::{FileName, Shelf as _, Tier};
 use protocol::replica::{SavedState, Successor};
 
 use super::StoreError;
 use super::folder::{Folder, LOCK};
 use super::recovery::{DRAFT, begin_anew};
+use super::spare::ARCHIVE;
+use crate::archive::Directory;
 
 /// The reason why a backup cannot be restored into a folder.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +36,74 @@ pub enum RestoreError {
     Store(#[from] StoreError),
 }
 
+/// A restoration that is under way. The files of the archive wait in the data directory until it is finished, and are
+/// removed if it is not.
+pub struct Restoration {
+    path: PathBuf,
+    /// The locked data directory, from the first write on.
+    folder: Option<Folder>,
+    /// The reason why a file was not written.
+    failure: Option<RestoreError>,
+}
+
+impl Restoration {
+    /// Begins a restoration into this data directory, and does not touch it yet.
+    #[must_use]
+    pub fn new(path: &Path) -> Self {
+        Self { path: path.to_owned(), folder: None, failure: None }
+    }
+
+    /// Writes a file of the archive. [`Self::finish`] reports an error.
+    pub fn add(&mut self, name: FileName, content: &[u8]) {
+        if self.failure.is_none() {
+            self.failure = self.write(name, content).err();
+        }
+    }
+
+    /// Does the same as [`restore`], with the files that were added.
+    ///
+    /// # Errors
+    ///
+    /// As [`restore`].
+    pub fn finish(mut self, saved: &SavedState, new: Successor, name: &str, unix_ms: u64) -> Result<(), RestoreError> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        let folder = self.claim()?;
+        let archive = folder.file(ARCHIVE_DRAFT).join(ARCHIVE);
+        let (durable, version) = (saved.succeeded_by(new, unix_ms), saved.state().successor_version());
+        let aside = begin_anew(folder, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
+        // There were no old files. An empty folder that stays does no harm.
+        let _ = fs::remove_dir(aside);
+        Ok(())
+    }
+
+    fn write(&mut self, name: FileName, content: &[u8]) -> Result<(), RestoreError> {
+        let written = Directory::new(&self.claim()?.file(ARCHIVE_DRAFT)).write(name, Tier::Guaranteed, content, true);
+        Ok(written.map_err(|why| StoreError::io("restore the archive into", &self.path, io::Error::other(why)))?)
+    }
+
+    fn claim(&mut self) -> Result<&Folder, RestoreError> {
+        if self.folder.is_none() {
+            // Checked before anything is created in a folder that may belong to another program, and again under the lock.
+            check_empty(&self.path)?;
+            let folder = Folder::claim(&self.path)?;
+            check_empty(folder.path())?;
+            let draft = folder.file(ARCHIVE_DRAFT);
+            let _ = fs::remove_dir_all(&draft);
+            fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
+            self.folder = Some(folder);
+        }
+        Ok(self.folder.as_ref().expect("it was just claimed"))
+    }
+}
+
+impl Drop for Restoration {
+    fn drop(&mut self) {
+        if let Some(folder) = &self.folder {
+            let _ = fs::remove_dir_all(folder.file(ARCHIVE_DRAFT));
+        }
+    }
+}
+
 /// Creates the data folder of a new cluster with this name, in which `saved` is the first state. The folder must be
 /// empty or missing. `unix_ms` is the wall clock.
 ///
@@ -40,15 +111,7 @@ pub enum RestoreError {
 ///
 /// [`RestoreError`]. If the folder was empty, it still is, or the next process that uses it completes the restoration.
 pub fn restore(path: &Path, saved: &SavedState, new: Successor, name: &str, unix_ms: u64) -> Result<(), RestoreError> {
-    // Checked before anything is created in a folder that may belong to another program, and again under the lock.
-    check_empty(path)?;
-    let folder = Folder::claim(path)?;
-    check_empty(folder.path())?;
-    let aside =
-        begin_anew(&folder, saved.succeeded_by(new, unix_ms), saved.state().successor_version(), name, unix_ms)?;
-    // There were no old files. An empty folder that stays does no harm.
-    let _ = fs::remove_dir(aside);
-    Ok(())
+    Restoration::new(path).finish(saved, new, name, unix_ms)
 }
 
 /// Refuses a folder that contains anything but the traces of a process that has ended.
@@ -60,7 +123,7 @@ fn check_empty(path: &Path) -> Result<(), RestoreError> {
     };
     for entry in entries {
         let file = entry.map_err(read)?.file_name();
-        if ![LOCK, DRAFT, LOST_AND_FOUND].iter().any(|known| file == *known) {
+        if ![LOCK, DRAFT, ARCHIVE_DRAFT, LOST_AND_FOUND].iter().any(|known| file == *known) {
             return Err(RestoreError::NotEmpty { folder: path.to_path_buf(), file: file.into() });
         }
     }
@@ -69,3 +132,6 @@ fn check_empty(path: &Path) -> Result<(), RestoreError> {
 
 /// The folder that a new file system has at its top.
 const LOST_AND_FOUND: &str = "lost+found";
+
+/// The directory in which the files of the archive wait.
+const ARCHIVE_DRAFT: &str = "archive.new";

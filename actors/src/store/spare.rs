@@ -206,6 +206,9 @@ pub const OUTPUT: &str = "task-logs";
 /// The folder in the data folder with the task history.
 pub const HISTORY: &str = "history";
 
+/// The directory in the data directory with the guaranteed files of the archive. They never give way.
+pub const ARCHIVE: &str = "archive";
+
 /// The beginning of the name of a copy or a failed log that is not whole yet.
 pub const DRAFT_PREFIX: &str = "draft-";
 

@@ -4,14 +4,14 @@
 //!
 //! * A file gets its name only when the backup is whole, checked and durable. An earlier file of that name stays until
 //!   then.
-//! * `verify` and `restore` need no cluster, and check everything before they change anything.
+//! * `verify` and `restore` need no cluster, and `restore` leaves no data behind unless the whole backup is valid.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
-use actors::store::{self, RestoreError, StoreError};
+use actors::store::{Restoration, RestoreError, StoreError};
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
@@ -21,6 +21,7 @@ use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
 use jiff::Timestamp;
+use protocol::archive::FileName;
 use protocol::replica::Successor;
 use protocol::state::{Contents, actors_in_chunk};
 use protocol::{ClusterId, NodeId};
@@ -37,7 +38,7 @@ pub(crate) enum Verb {
     /// Save the data of a running cluster to a file
     ///
     /// The backup is a consistent snapshot at one log entry. It includes every write that was acknowledged before the
-    /// command began. The cluster keeps working during the backup. --timeout limits each wait for the node, not the
+    /// command began, and the archive of finished tasks. The cluster keeps working during the backup. --timeout limits each wait for the node, not the
     /// whole transfer.
     Save {
         /// File to write, or `-` for stdout. Only its owner can read the file. An existing backup is replaced only when
@@ -81,7 +82,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             exit = interrupted() => Ok(exit),
         },
         Verb::Verify { file } => {
-            let backup = read(&file)?;
+            let backup = read(&file, |_, _| {})?;
             let state = backup.saved.state();
             let report = Report::new(&file, &backup.description, &state.contents(), state.actor_count(), backup.bytes);
             report.print(None, &frame.output);
@@ -103,7 +104,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
                 Piece::Description(found) => description = Some(*found),
                 // The form of the description is fixed, and has no such count.
                 Piece::Chunk(chunk) => actors += actors_in_chunk(&chunk),
-                Piece::End(_) => {}
+                Piece::Archive(_) | Piece::End(_) => {}
             }
         }
         target.write(&bytes, output)?;
@@ -131,13 +132,14 @@ fn broken(node: &str, error: &BackupError) -> Diagnostic {
 }
 
 fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
-    let Backup { description, saved, bytes } = read(&args.file)?;
+    let mut restoration = Restoration::new(&args.data);
+    let Backup { description, saved, bytes } = read(&args.file, |name, content| restoration.add(name, content))?;
     let name = args.cluster.as_ref().unwrap_or(&description.cluster);
     let new = Successor {
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
-    store::restore(&args.data, &saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
+    restoration.finish(&saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
     let folder = args.data.display().to_string();
     let doubts = Doubts::of(saved.state());
     let restored = Restored {
@@ -177,14 +179,14 @@ fn refusal(error: &RestoreError) -> Diagnostic {
     }
 }
 
-/// Reads and checks a whole backup.
-fn read(file: &Path) -> Result<Backup, Diagnostic> {
+/// Reads and checks a whole backup, and passes each file of its archive to `keep`.
+fn read(file: &Path, keep: impl FnMut(FileName, &[u8])) -> Result<Backup, Diagnostic> {
     let source: Box<dyn Read> = if file == "-" {
         Box::new(io::stdin().lock())
     } else {
         Box::new(File::open(file).map_err(|error| unusable("read", file, &error))?)
     };
-    Backup::read(source).map_err(|error| {
+    Backup::read_with(source, keep).map_err(|error| {
         let diagnostic = Diagnostic::new(Code::Invalid, format!("{}: {error}", file.display()));
         match error {
             BackupError::Format { .. } => diagnostic.hint("use the release that saved it, or a later release"),

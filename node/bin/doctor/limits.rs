@@ -39,7 +39,7 @@ fn judge_files(limit: u64) -> Finding {
 }
 
 fn judge_memory(memory: u64, quota: u64) -> Finding {
-    let needed = quota.saturating_add(MEMORY_BESIDE);
+    let needed = (quota / 4).saturating_mul(MEMORY_QUARTERS).saturating_add(MEMORY_BESIDE);
     let level = if memory < needed { Level::Warning } else { Level::Ok };
     Finding::new(level, "memory", "memory for a node", size(memory))
         .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
@@ -65,6 +65,10 @@ const FILES_FULL: u64 = 22_528;
 /// The usual limit of a process. With fewer files, few clients can wait at a node.
 const FILES_MIN: u64 = 1_024;
 
+/// Memory that a full quota takes under load, in quarters of it: four for the data, and one each for the log since the
+/// last snapshot, for the allocator's rounding of sizes, and for freed memory that it has not returned yet.
+const MEMORY_QUARTERS: u64 = 7;
+
 /// Memory that a node needs in addition to the data: 64 MiB for stored replies, and the same for everything else.
 const MEMORY_BESIDE: u64 = 128 * 1024 * 1024;
 
@@ -86,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_quota_fits_into_the_memory() {
-        let levels = [512, 600, 640].map(|mib: u64| judge_memory(mib << 20, 512 << 20).level);
+        let levels = [512, 1000, 1024].map(|mib: u64| judge_memory(mib << 20, 512 << 20).level);
         assert_eq!(levels, [Level::Warning, Level::Warning, Level::Ok]);
     }
 }

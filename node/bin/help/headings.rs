@@ -30,7 +30,7 @@ pub(crate) const SUBJECTS: [(&str, &str); 8] = [
     ("Security", "secret tls- join-token insecure require-token https"),
     ("Cluster", "cluster join voters never-vote zone-label profile replace-after"),
     ("Addresses", "listen advertise http"),
-    ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history store demo-actors"),
+    ("Tasks and actors", "slots allow-exec drain task-log all-task-logs history result-retention store demo-actors"),
     ("Resources", "cpus memory gpu resource"),
     ("Logs", "log- audit-log"),
     ("ZooKeeper clients", "zookeeper"),

@@ -189,6 +189,10 @@ pub(crate) struct StartArgs {
     /// Maximum size of the history of finished tasks. Values below 128KiB are rounded up, and 0 turns the history off
     #[arg(long, env = "TENURE_HISTORY_SIZE", value_parser = parse::size, default_value = "1GiB", value_name = "SIZE")]
     history_size: u64,
+    /// Time for which the result and the steps of a finished task stay readable, unless the task has its own --keep.
+    /// --history and --history-size also limit these results, and 0 deletes them after the default --keep of one hour
+    #[arg(long, env = "TENURE_RESULT_RETENTION", value_parser = parse::duration, default_value = "7d", value_name = "TIME")]
+    result_retention: Duration,
     /// Shared directory or `s3://BUCKET/PREFIX` in which command outputs of any size are stored, so that they survive
     /// the loss of nodes; must be the same on every voter
     #[arg(long, env = "TENURE_STORE", value_name = "LOCATION")]
@@ -424,6 +428,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
         .snapshot_every(args.snapshot_every)
         .task_logs(args.task_log, args.all_task_logs)
         .task_history(args.history, args.history_size)
+        .result_retention(args.result_retention)
         .profile(args.profile.timers());
     builder = if args.ephemeral { builder.ephemeral() } else { builder.data_dir(args.data) };
     for (key, value) in args.label {

@@ -35,6 +35,7 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/lab/src/bench", &["bench"]),
     ("node/lab/src/demo/lock/journal.rs", &["lock"]),
     ("node/lab/src/demo", &["demo"]),
+    ("node/lab/src/dev", &["dev"]),
     ("node/bin/doctor", &["doctor"]),
     ("node/bin/data/recover.rs", &["node recover"]),
     ("node/bin/data/backup.rs", &["backup restore"]),

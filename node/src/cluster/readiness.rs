@@ -4,8 +4,8 @@
 //! [`Node::seated`](crate::Node::seated). Operators who replace one machine after the other wait for it. So a node is
 //! ready only when it has its final role and the data. A *seat* is the place of one voter.
 //!
-//! * A voter is ready when it has once held everything that the leader had committed, and has got the task
-//!   history and the copies of outputs that lacked one.
+//! * A voter is ready when it has once held everything that the leader had committed, and has got the archive,
+//!   the task history and the copies of outputs that lacked one.
 //! * A learner is about to take a seat. It is not ready before it has the seat.
 //! * An observer stays a learner, to serve the clients of ZooKeeper. It is ready like a member, when it serves them.
 //! * Any other member is ready when there is no free seat that it could take. The seat of a voter that does not answer
@@ -73,7 +73,11 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Chec
         if is_joined && is_led {
             checks.push(Check::new("seat", seat(node, &status).await));
             let has_files = node.files().is_none_or(|files| files.is_settled());
-            checks.push(Check::that("files", has_files, "this voter is still receiving outputs or the task history"));
+            checks.push(Check::that(
+                "files",
+                has_files,
+                "this voter is still receiving outputs, archived tasks or the task history",
+            ));
             checks.extend(node.identity().is_observer.then(|| Check::new("zookeeper", zookeeper(node, &status))));
             if let Some(joining) = &node.readiness().actors {
                 checks.push(Check::that("actors", joining.has_ended(), "this node does not host its actors yet"));

@@ -44,6 +44,11 @@ pub(crate) async fn exchanges_files(client: &Client) -> Result<bool, Error> {
     client.clone().stale().has_reached(Version::V9).await
 }
 
+/// Returns true if a cluster of this version can have an archive.
+pub(crate) fn has_archive(version: Version) -> bool {
+    version >= Version::V10
+}
+
 /// Returns true if the keys in the state of this node form no tree.
 pub(crate) fn lacks_tree(status: &Status) -> bool {
     status.version < Version::TREE

@@ -117,15 +117,24 @@ impl Files {
         self.part() != Part::Voter || self.chores.is_settled.load(Ordering::Relaxed)
     }
 
-    /// Waits for a vote, and then until the history is here and all nodes have repaired their copies. A failure must not
-    /// keep a voter from being ready.
+    /// Waits for a vote, and then until the history and the archive are here and all nodes have repaired their copies. A
+    /// failure must not keep a voter from being ready.
     async fn settle(&self) {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
         if is_voter && self.peers.is_open().await {
             let _ = tokio::join!(timeout(SETTLE_MAX, self.await_history()), self.tend_all(Chore::Repair, SETTLE_MAX));
+            self.await_archive().await;
         }
         self.chores.is_settled.store(true, Ordering::Relaxed);
+    }
+
+    /// This has no time limit, because a large archive takes long, and its results are guaranteed.
+    async fn await_archive(&self) {
+        let began = Instant::now();
+        while !self.archive.has_caught_up() {
+            polling::pause(began.elapsed(), HISTORY_POLL).await;
+        }
     }
 
     async fn await_history(&self) {

@@ -64,6 +64,7 @@ impl Files {
         // A repeated erasure also reaches a log that was still open the first time.
         self.erasures.position.lock().await.obeyed = 0;
         self.obey(&self.peers.client).await?;
+        self.archive.await_erasures().await?;
         let is_master = self.mastership.borrow().is_master(self.peers.me);
         match &self.store {
             Some(store) if is_master => store.sweep(self.cluster(), &self.peers.client).await,

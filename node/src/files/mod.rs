@@ -27,8 +27,8 @@ mod tests;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use actors::KnownMaster;
 use actors::links::cluster::{FileAnswer, FileKind, FileRef, StoredAnswer, StoredQuestion};
+use actors::{ArchiveHandle, KnownMaster};
 use futures_util::future::join_all;
 use protocol::effects::Part;
 use protocol::task_history::{HistoryPage, HistorySearch};
@@ -54,6 +54,7 @@ pub(crate) struct Files {
     logs: TaskLogs,
     store: Option<Store>,
     history: History,
+    archive: ArchiveHandle,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
     runtime: Handle,
@@ -72,6 +73,7 @@ pub(crate) struct Parts {
     pub(crate) logs: TaskLogs,
     pub(crate) store: Option<Store>,
     pub(crate) history: History,
+    pub(crate) archive: ArchiveHandle,
     pub(crate) peers: Peers,
     pub(crate) mastership: watch::Receiver<KnownMaster>,
 }
@@ -97,12 +99,13 @@ impl Files {
         files
     }
 
-    fn new(Parts { outputs, logs, store, history, peers, mastership }: Parts, runtime: Handle) -> Self {
+    fn new(Parts { outputs, logs, store, history, archive, peers, mastership }: Parts, runtime: Handle) -> Self {
         Self {
             outputs,
             logs,
             store,
             history,
+            archive,
             peers,
             mastership,
             runtime,

@@ -53,6 +53,13 @@ pub(super) async fn read(client: &Client, mut tasks: &[TaskId]) -> Result<BTreeM
     Ok(records)
 }
 
+/// Returns those of these tasks whose files must be kept, in the same order. The archive retains results for longer,
+/// but its size limit does not cover files.
+pub(super) async fn within_keep(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
+    let found = details::all(client, tasks, TaskPart::Brief).await?;
+    Ok(found.into_iter().map(|task| task.filter(|task| !task.is_past_keep)).collect())
+}
+
 /// Returns the length and the hash of an output. A result never changes, so a stale read seldom needs a second one.
 pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>, Error> {
     for client in [client.clone().stale(), client.clone()] {

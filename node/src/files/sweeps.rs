@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use actors::links::cluster::{FileId, FileKind, FileRef};
 use protocol::TaskId;
 use protocol::state::TaskStage;
-use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 use sdk::handler::outputs::{LocalFile, OutputDir, OutputStore};
 use tokio::time::sleep;
@@ -118,7 +117,7 @@ impl Files {
 
     async fn judge_outputs(&self, outputs: Vec<LocalFile>) -> Result<Changes, Error> {
         let (mut changes, mut unread) = (Changes::default(), Vec::new());
-        let tasks = self.peers.client.describe(&tasks_of(&outputs)).await?;
+        let tasks = records::within_keep(&self.peers.client, &tasks_of(&outputs)).await?;
         for (local, task) in outputs.into_iter().zip(tasks) {
             let Some(task) = task else {
                 changes.needless.push(local.id);
@@ -210,7 +209,7 @@ impl Files {
     async fn without_record(&self, tasks: &[TaskId]) -> Result<BTreeSet<TaskId>, Error> {
         let mut expired = BTreeSet::new();
         for page in tasks.chunks(PAGE) {
-            let found = self.peers.client.describe(page).await?;
+            let found = records::within_keep(&self.peers.client, page).await?;
             expired.extend(page.iter().zip(&found).filter(|(_, record)| record.is_none()).map(|(task, _)| *task));
             let kept = found.iter().flatten().count();
             sleep(PAUSE_PER_KEPT * kept as u32).await;

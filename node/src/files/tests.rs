@@ -37,7 +37,13 @@ fn voter() -> (Files, TempDir) {
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
     let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
     let history = History::new(None, peers.clone(), mastership.clone());
-    (Files::new(Parts { outputs, logs, store: None, history, peers, mastership }, Handle::current()), data)
+    (
+        Files::new(
+            Parts { outputs, logs, store: None, history, archive: Default::default(), peers, mastership },
+            Handle::current(),
+        ),
+        data,
+    )
 }
 
 pub(super) fn file(name: &str) -> FileRef {

@@ -16,6 +16,7 @@ use api::types::short;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
+use protocol::archive::{ArchiveMode, ArchiveSettings};
 use protocol::effects::Part;
 use protocol::replica::Compaction;
 use protocol::state::WorkerOffer;
@@ -87,6 +88,7 @@ pub(crate) struct Plan {
     pub(crate) build: Build,
     pub(crate) task_logs: task_logs::Limits,
     pub(crate) history: HistorySettings,
+    pub(crate) result_retention: Duration,
     pub(crate) is_tracing: bool,
 }
 
@@ -171,6 +173,7 @@ impl Node {
             gpu_ids: plan.gpu_ids,
             replace_after: plan.replace_after,
             history: HistorySettings { interpret: history::interpret, ..plan.history },
+            archive: archive_settings(plan.result_retention, plan.history),
             cron: api::cron::next,
             compaction: plan.compaction,
             build: plan.build,
@@ -252,8 +255,15 @@ impl Node {
         }
         let (peers, mastership) = (peers_of(&node_runtime, &membership, plan.profile), node_runtime.mastership());
         let history = History::new(node_runtime.history(), peers.clone(), mastership.clone());
-        let parts =
-            Parts { outputs: plan.outputs, logs: task_logs.clone(), store: plan.store, history, peers, mastership };
+        let parts = Parts {
+            outputs: plan.outputs,
+            logs: task_logs.clone(),
+            store: plan.store,
+            history,
+            archive: node_runtime.archive(),
+            peers,
+            mastership,
+        };
         let files = Files::start(parts, plan.history.keep, &file_thread);
         service_thread
             .spawn("the checks of the links", alarms::watch_links(node_runtime.traces(), alarm_sender.clone()));
@@ -330,6 +340,23 @@ impl Node {
             _service_thread: service_thread,
             _file_thread: file_thread,
         })
+    }
+}
+
+/// Returns the settings that this node proposes for the archive. Tests can ask for every task to be archived.
+fn archive_settings(retention: Duration, history: HistorySettings) -> ArchiveSettings {
+    let is_eager = std::env::var_os("TENURE_TEST_ARCHIVE_ALL").is_some_and(|value| value == "1");
+    let limit = if history.bytes == 0 { Duration::ZERO } else { history.keep };
+    if retention > limit && retention != super::builder::RESULT_RETENTION {
+        tracing::warn!(
+            "results are retained only as long as the task history; to retain them for longer, raise --history, and \
+             do not set --history-size to 0"
+        );
+    }
+    ArchiveSettings {
+        mode: if is_eager { ArchiveMode::Eager } else { ArchiveMode::On },
+        retention: retention.min(limit),
+        bytes: history.bytes,
     }
 }
 

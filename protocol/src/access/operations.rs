@@ -88,7 +88,9 @@ impl Judge<'_> {
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
             Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
-            Operation::ForgetTasks(tasks) | Operation::Erase(tasks) => self.tasks(Operator, tasks),
+            Operation::ForgetTasks(tasks) | Operation::Erase(tasks) | Operation::RemoveArchived(tasks) => {
+                self.tasks(Operator, tasks)
+            }
             // Only nodes know the date.
             Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
             Operation::Schedule(operation) => {

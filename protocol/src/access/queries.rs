@@ -101,6 +101,7 @@ impl Judge<'_> {
             | Query::Workers
             | Query::Pauses
             | Query::Room
+            | Query::Archive
             | Query::PrefixQuotas
             | Query::Capacities
             | Query::UsedResources { .. }
@@ -112,7 +113,7 @@ impl Judge<'_> {
             | Query::OutsideAttempts(_)
             // The hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
-            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::Tokens { with: None } => {
+            Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::ArchiveFile { .. } | Query::Tokens { with: None } => {
                 self.need(Admin, Scope::Everything)
             }
         }

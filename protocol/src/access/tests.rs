@@ -30,7 +30,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 143] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 146] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -62,6 +62,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 143] = [
     ("RequestBody::Write::Join", Admin, Refused),
     ("RequestBody::Write::Token", Admin, Refused),
     ("RequestBody::Write::ForgetTasks", Operator, LookedUp),
+    ("RequestBody::Write::RemoveArchived", Operator, LookedUp),
     ("RequestBody::Write::Erase", Operator, LookedUp),
     ("RequestBody::Write::SubmitPlanned", Submitter, Refused),
     ("RequestBody::Write::SubmitWith", Submitter, Refused),
@@ -154,6 +155,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 143] = [
     ("RequestBody::Read::Totals", Observer, Allowed),
     ("RequestBody::Read::Cancelled", Observer, Allowed),
     ("RequestBody::Read::Room", Observer, Allowed),
+    ("RequestBody::Read::Archive", Observer, Allowed),
     ("RequestBody::Read::PrefixQuotas", Observer, Allowed),
     ("RequestBody::Read::Capacities", Observer, Allowed),
     ("RequestBody::Read::UsedResources", Observer, Allowed),
@@ -171,6 +173,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 143] = [
     ("RequestBody::Read::Counter", Observer, Refused),
     ("RequestBody::Read::Freeze", Admin, Refused),
     ("RequestBody::Read::FrozenChunk", Admin, Refused),
+    ("RequestBody::Read::ArchiveFile", Admin, Refused),
     ("RequestBody::Read::Workers", Observer, Allowed),
     // Only the token with this hash. All tokens need an admin.
     ("RequestBody::Read::Tokens", Observer, Allowed),

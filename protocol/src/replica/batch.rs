@@ -127,7 +127,10 @@ impl Batch {
         for (command, _, waiter) in self.urgent.waiting.range(..urgent).chain(self.asked.waiting.range(..asked)) {
             match *waiter {
                 Some(waiter) => proposed.waiters.push(Placed { place: commands.len(), waiter }),
-                None => proposed.has_decisions |= !matches!(command, Command::Heard { .. } | Command::Ticks(_)),
+                None => {
+                    proposed.has_decisions |=
+                        !matches!(command, Command::Heard { .. } | Command::Ticks(_) | Command::Archive(_))
+                }
             }
             commands.push(command);
         }
@@ -178,7 +181,7 @@ fn is_urgent(command: &Command) -> bool {
         Command::Renew { .. } | Command::Heard { .. } | Command::Expire { .. } => true,
         // It refers to a task that an earlier command must record first.
         Command::Master(MasterCommand::AssignSubmitted { .. }) => false,
-        Command::Master(_) | Command::Raise { .. } | Command::Date(_) | Command::Ticks(_) => true,
+        Command::Master(_) | Command::Raise { .. } | Command::Date(_) | Command::Ticks(_) | Command::Archive(_) => true,
         Command::Register { .. } | Command::RegisterWorker { .. } | Command::Client { .. } => false,
     }
 }
@@ -197,6 +200,7 @@ fn size_of(command: &Command) -> usize {
             | Command::Heard { .. }
             | Command::Expire { .. }
             | Command::Raise { .. }
+            | Command::Archive(_)
             | Command::Date(_) => 0,
             Command::Ticks(due) => due.iter().map(DueDates::size).sum(),
             Command::Renew { sessions } => sessions.len() * 10,

@@ -11,7 +11,7 @@ use crate::state::Command;
 use crate::types::{Epoch, Incarnation, NodeId};
 use crate::version::Version;
 use crate::waits::TaskWait;
-use crate::{consensus, founding, image};
+use crate::{archive, consensus, founding, image};
 
 /// Inputs of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +38,13 @@ pub enum Input {
         from: NodeId,
         /// The message.
         message: image::Message,
+    },
+    /// A message about the archive, from another replica or from the keeper of this node's files.
+    Archive {
+        /// The authenticated sender.
+        from: NodeId,
+        /// The message.
+        message: archive::Message,
     },
     /// The store has finished work on an image.
     ImageDone(image::Done),

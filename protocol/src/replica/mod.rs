@@ -14,6 +14,7 @@
 //! * A decision of the master enters the log only in the epoch in which it was made (F7).
 //! * The state and the applied index change in the same step, so no reader sees one without the other.
 
+mod archiving;
 mod batch;
 mod blocking_queries;
 mod early_grants;
@@ -67,6 +68,7 @@ use crate::state::{Answer, State, WorkerList};
 use crate::types::{ClusterId, Epoch, Index, Nanos, NodeId};
 use crate::version::Version;
 
+use archiving::Archiving;
 use batch::{Batch, Placed, Proposed, Waiter};
 use blocking_queries::BlockingQueries;
 use early_grants::EarlyGrants;
@@ -198,6 +200,8 @@ pub struct Replica {
     untold: Option<Untold>,
     /// News for the task history, if this node keeps one.
     task_news: Option<Vec<TaskNews>>,
+    /// The work for the keeper of the archive, and the reports of all keepers.
+    archiving: Archiving,
     /// Recent events of the cluster, for clients that read them.
     event_history: EventHistory,
     /// Requests that were forwarded to the leader.
@@ -311,6 +315,7 @@ impl Replica {
             change_history,
             untold: None,
             task_news: None,
+            archiving: Archiving::default(),
             event_history,
             forwarded: BTreeMap::new(),
             next_context: 0,
@@ -388,6 +393,7 @@ impl Replica {
                 });
             }
             Input::Image { from, message } => self.on_image(now, from, message, effects),
+            Input::Archive { from, message } => self.on_archive(from, message),
             Input::ImageDone(done) => self.on_image_done(now, done, effects),
             Input::Applied(applied) => self.on_applied(now, applied, effects),
             Input::ClusterExists => self.founding.cluster_exists(),
@@ -441,6 +447,7 @@ impl Replica {
         self.note_crowd(effects);
         self.install(now, effects);
         self.propose_ticks(now);
+        self.tend_archive(now, effects);
         self.propose_batch(now, effects);
         self.confirm_renewals(effects);
         let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);

@@ -226,6 +226,9 @@ impl Replica {
             Answer::Roster(view) => return self.answer_roster(waiter, *view, effects),
             answer => answer,
         };
+        if let Some(read) = self.state.archive_read(query, &answer) {
+            return self.ask_archive(waiter, read, effects);
+        }
         match is_to_come(query, &answer) {
             Some(subject) => self.wait(subject, waiter, query.clone(), effects),
             None => self.respond(waiter, Ok(answer), effects),

@@ -60,7 +60,7 @@ impl World {
 
     /// Kills a node and destroys its disk. A node with another identity and no data starts at its address.
     pub fn lose_disk(&mut self, at: usize) {
-        if self.is_calm || !self.can_bear_loss(at) {
+        if self.is_calm || !self.can_bear_loss(at) || !self.archive_can_lose(at) {
             return;
         }
         self.crash_for_a_while(at);

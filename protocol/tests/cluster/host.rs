@@ -30,6 +30,7 @@ use crate::checks::resources::Holder;
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
+use crate::world::archive::{ArchiveDisk, KeeperThread};
 use crate::world::programs::Relayed;
 use crate::world::resources::offered;
 
@@ -127,12 +128,16 @@ pub struct Machines {
     pub gate: DiskGate,
     /// The ZooKeeper server, on the nodes of some runs.
     pub server: Option<Box<Server>>,
+    /// The keeper of the archive, on the nodes of some runs.
+    pub keeper: Option<Box<KeeperThread>>,
 }
 
 /// A disk with a queue. All batches that wait when a sync begins are synced together.
 pub struct Disk {
     /// The synced data.
     pub durable: Durable,
+    /// The files of the archive.
+    pub archive: ArchiveDisk,
     /// Batches that were written but not synced, oldest first.
     pub waiting: VecDeque<Persist>,
     /// Number of these batches that the present sync covers.
@@ -159,6 +164,7 @@ impl Disk {
     fn empty(id: NodeId) -> Self {
         Self {
             durable: Durable::fresh(id, Incarnation(0)),
+            archive: ArchiveDisk::default(),
             images: VecDeque::new(),
             batches: (0, 0),
             is_imaging: false,
@@ -309,8 +315,15 @@ impl Host {
         let first_number = (self.run << 32) | (seed & 0xffff);
         let config = client::Config { node, local_replica: self.is_node, ttl, timeout, first_number, now };
         let client = client::Client::new(config);
-        let mut machines =
-            Machines { replica: None, mastership: None, worker: None, client, gate: DiskGate::default(), server: None };
+        let mut machines = Machines {
+            replica: None,
+            mastership: None,
+            worker: None,
+            client,
+            gate: DiskGate::default(),
+            server: None,
+            keeper: None,
+        };
         if self.is_node {
             machines.replica = Some(Replica::new(
                 replica::Config {
@@ -387,7 +400,9 @@ impl Host {
     pub fn recover(&mut self, new: Successor) -> Vec<Entry> {
         self.disk.look();
         let remembered = Remembered::of(&self.disk.durable).expect("a node that voted holds a log");
+        let archive = self.disk.archive.clone();
         self.replace_disk(new.node);
+        self.disk.archive = archive;
         // The simulation recovers once, so every date is as good as another.
         self.disk.durable = remembered.succeeded_by(new, 1_800_000_000_000);
         self.lost.last().expect("it has just lost one").1.durable.entries.clone()

@@ -10,6 +10,7 @@
 //! `TENURE_CROWDS=1` replays one with stretched sessions. `TENURE_JOBS=1` replays one with jobs.
 //! `TENURE_POLICIES=1` replays one with choices about retries, and `TENURE_PREFETCH=1` one with programs that prefetch.
 //! `TENURE_RESOURCES=1` replays one with resources, and `TENURE_WORKFLOWS=1` one with workflows.
+//! `TENURE_ARCHIVE=1` replays one with an archive.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 #![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
@@ -65,6 +66,7 @@ fn replay() {
     #[cfg(feature = "mutants")]
     mutants::set(mutants::asked());
     let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS"), number("TENURE_OFFERS")) {
+        _ if number("TENURE_ARCHIVE").is_some() => Options::draw_with_archive,
         _ if number("TENURE_JOBS").is_some() => Options::draw_with_jobs,
         _ if number("TENURE_WORKFLOWS").is_some() => Options::draw_with_workflows,
         _ if number("TENURE_POLICIES").is_some() => Options::draw_with_policies,
@@ -111,6 +113,13 @@ fn swarm_with_shards_and_actors() {
 fn swarm_of_actors_under_pressure() {
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     hosting::run_under_pressure(first..first + swarm_size().div_ceil(4));
+}
+
+#[test]
+fn swarm_with_an_archive() {
+    let count = swarm_size().div_ceil(4);
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_archive);
 }
 
 #[test]

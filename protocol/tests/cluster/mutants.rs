@@ -143,6 +143,9 @@ const STARVING: &[(Bug, &str, &str)] = &[
 
 /// Bugs that need several faults in a certain order, each with the broken rule and the script that has this order.
 const SCRIPTED: &[(Bug, &str, &str)] = &[
+    (Machine(ArchivesOnOneDisk), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
+    (Machine(ReportsUnwritten), "A1", include_str!("scripts/archive/a1_a_task_leaves_memory_with_a_quorum.txt")),
+    (Machine(LeavesArchiveBehind), "A2", include_str!("scripts/archive/a2_the_archive_moves_with_the_voters.txt")),
     (State(ReplacesChangedSchedule), "D50", include_str!("scripts/schedules/d50_two_changes_both_stay.txt")),
     (State(IntervalStaysAhead), "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
     (Machine(IgnoresDepths), "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),

@@ -170,6 +170,8 @@ pub struct Options {
     pub workflows: Option<u64>,
     /// The cost above which an errand applies an entry. Without it, the replicas apply all entries themselves.
     pub heavy: Option<usize>,
+    /// True if every finished task is archived.
+    pub has_archive: bool,
     /// Maximum duration of the few errands that take long.
     pub slow_errand: u64,
     /// The end of the faults.
@@ -248,6 +250,7 @@ impl Options {
             actors: None,
             workflows: None,
             heavy: None,
+            has_archive: false,
             slow_errand: MS,
             faults: 10 * SECOND,
             end: 40 * SECOND,

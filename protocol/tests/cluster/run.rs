@@ -127,6 +127,7 @@ fn live(world: &mut World) -> Verdict {
     run_while_tasks_end(world)?;
     all_tasks_end_and_logs_are_equal(world)?;
     every_seat_is_taken(world)?;
+    world.every_voter_has_the_archive()?;
     world.sessions_live_with_their_owners()?;
     world.all_work_is_under_rights()?;
     world.zookeeper_clients_are_served()?;

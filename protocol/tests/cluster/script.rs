@@ -155,6 +155,7 @@ impl Stage {
             has_plain_results: words.plain.contains(&"plain-results"),
             has_resources: words.plain.contains(&"resources"),
             has_commands: words.plain.contains(&"commands"),
+            has_archive: words.plain.contains(&"archive"),
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
@@ -254,6 +255,15 @@ impl Stage {
                 }
             }
             "crowd" => self.world.set_crowd(words.number("nodes", 0)),
+            "fill-archive" | "free-archive" => {
+                for name in all() {
+                    self.world.hosts[self.host(name)].disk.archive.0.borrow_mut().is_full = verb == "fill-archive";
+                }
+            }
+            "read" => {
+                let task = self.named(words.plain[1]);
+                self.call(&words, |_| Work::Read(Query::Task(task), Consistency::Linearizable));
+            }
             "heal" => self.world.heal(),
             "hold-up" => {
                 let part = match words.plain[1] {
@@ -410,6 +420,10 @@ impl Stage {
                 let kept = self.tasks.iter().filter(|(id, _)| self.world.check.oracle.state.task_stage(**id).is_some());
                 let names: Vec<&str> = kept.map(|(_, name)| name.as_str()).collect();
                 format!("records of {}", names.join(", "))
+            }
+            "archive" => {
+                let line = |(id, name)| format!("{name} {}", self.world.whereabouts(id, |at| self.name(at)));
+                self.tasks.iter().map(|(id, name)| line((*id, name))).collect::<Vec<_>>().join("\n")
             }
             "refills" => {
                 format!("{} members were granted in the entry of a result", self.world.check.oracle.jobs.refills)

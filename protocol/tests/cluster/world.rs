@@ -10,6 +10,7 @@
 //! * Every check runs after every step that can affect it. The first violation ends the run.
 
 mod application;
+pub mod archive;
 mod crowds;
 mod endings;
 mod errands;
@@ -97,6 +98,7 @@ pub struct World {
     pub next_errands: BTreeMap<usize, u64>,
     /// The ends of tasks, as the replicas have told them.
     pub endings: endings::Endings,
+    archive_laws: archive::ArchiveLaws,
     pub(crate) setup: Setup,
     pub(crate) queue: Queue<Happening>,
     /// For each host, the events that wait for the end of its pause, oldest first.
@@ -149,6 +151,8 @@ pub(crate) enum Happening {
     Corrected,
     /// An operation on a snapshot ends.
     Imaged { at: usize, run: u64 },
+    /// The keeper of the archive takes a step.
+    Keep { at: usize, run: u64, due: u64 },
     /// A handler ends.
     Handled { at: usize, run: u64, fence: Fence, outcome: Outcome },
     /// Work under a right wakes up.
@@ -237,6 +241,7 @@ impl World {
             lose: |_, _, _| false,
             next_errands: BTreeMap::new(),
             endings: endings::Endings::default(),
+            archive_laws: archive::ArchiveLaws::default(),
             setup: Setup {
                 join,
                 profile,
@@ -352,6 +357,11 @@ impl World {
                     self.imaged(at);
                 }
             }
+            Happening::Keep { at, run, due } => {
+                if self.hosts[at].run == run {
+                    self.step_keeper(at, due);
+                }
+            }
             Happening::Handled { at, run, fence, outcome } => {
                 if self.hosts[at].run == run {
                     self.hosts[at].running.remove(&fence);
@@ -452,6 +462,7 @@ impl World {
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
         self.use_errands(at);
+        self.start_keeper(at);
         if let Some(replica) = self.hosts[at].replica_mut() {
             self.endings.start(at, replica);
         }
@@ -513,6 +524,7 @@ impl World {
             if part == Part::Replica {
                 self.feed_gateway(at, now);
                 self.run_errands(at);
+                self.feed_keeper(at);
             }
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {
@@ -579,6 +591,7 @@ impl World {
         }
         if check.committed.len() > before {
             self.trace = mix(self.trace, self.check.oracle.state.digest());
+            self.archived_tasks_are_on_disks()?;
             self.sessions_end_with_a_reason()?;
             self.survivors_stop_in_time()?;
             return self.no_attempt_outlives_its_session();
@@ -660,6 +673,7 @@ impl Happening {
             | Self::Synced { at, .. }
             | Self::DiskFails { at, .. }
             | Self::Imaged { at, .. }
+            | Self::Keep { at, .. }
             | Self::Handled { at, .. }
             | Self::Work { at, .. }
             | Self::Broken { at, .. }

@@ -118,6 +118,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
             | Answer::Summary(_)
             | Answer::Totals { .. }
             | Answer::Room(_)
+            | Answer::Archive(_)
             | Answer::Capacities(_)
             | Answer::UsedResources(_)
             | Answer::Roster(_)
@@ -125,6 +126,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
             // Only clients without a prefix get these.
             | Answer::Frozen(_)
             | Answer::FrozenChunk(_)
+            | Answer::ArchiveFile(_)
             | Answer::Erasures(_)
             | Answer::Joined { .. }
             | Answer::Connected(_) => {}

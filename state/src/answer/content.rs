@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::{Answer, Refused, Room, RosterView, Summary, WorkerView};
+use crate::archive::{ArchiveStats, FilePart};
 use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::task_history::HistoryPage;
@@ -74,6 +75,8 @@ contents! {
     HistoryPage: Answer::TaskHistory(page) => *page,
     Erased: Answer::Erased(erased) => *erased,
     Erasures: Answer::Erasures(page) => *page,
+    ArchiveStats: Answer::Archive(stats) => *stats,
+    Option<FilePart>: Answer::ArchiveFile(part) => part.map(|part| *part),
     Survey: Answer::Survey(survey) => survey,
     Vec<(SessionId, Resources)>: Answer::UsedResources(used) => used,
     LaterDemands: Answer::LaterDemands(demands) => demands,

@@ -14,6 +14,7 @@ pub(super) use self::refusal::require;
 pub use self::refusal::{Refusal, RefusalCode};
 use super::WorkerOffer;
 use super::bounds::Quota;
+use crate::archive::{ArchiveStats, FilePart};
 use crate::erasure::{Erased, Erasures};
 use crate::events::EventPage;
 use crate::task_history::HistoryPage;
@@ -219,6 +220,10 @@ pub enum Answer {
     Erasures(Box<Erasures>),
     /// The quotas of prefixes, in the order of the prefixes.
     PrefixQuotas(Vec<super::PrefixQuota>),
+    /// The size and the condition of the archive.
+    Archive(Box<ArchiveStats>),
+    /// A part of a file of the archive, or `None` after the last file.
+    ArchiveFile(Option<Box<FilePart>>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -59,8 +59,11 @@ impl Version {
     /// restarts and remedies.
     pub const V9: Self = Self(9);
 
+    /// The first version in which finished tasks move to the archive.
+    pub const V10: Self = Self(10);
+
     /// The newest version that this build speaks.
-    pub const NEWEST: Self = Self::V9;
+    pub const NEWEST: Self = Self::V10;
 
     /// Returns the next version.
     #[must_use]
@@ -100,6 +103,7 @@ impl Command {
             | Self::Master(MasterCommand::Stopped { .. } | MasterCommand::OpenOutside { .. }) => Version::V4,
             Self::Master(MasterCommand::Finish { outcome: Outcome::Suspended(suspension), .. }) => suspension.since(),
             Self::Master(MasterCommand::AssignGpus { .. } | MasterCommand::PassOver { .. }) => Version::V9,
+            Self::Archive(_) => Version::V10,
             Self::RegisterWorker { .. } => Version::V3,
             Self::Register { .. } | Self::Renew { .. } | Self::Heard { .. } | Self::Expire { .. } | Self::Master(_) => {
                 Version::FIRST
@@ -125,6 +129,7 @@ impl Operation {
                 ..
             } => Version::V8,
             Self::Replay(_) | Self::Erase(_) | Self::SetPrefixQuota { .. } | Self::Remedy { .. } => Version::V9,
+            Self::RemoveArchived(_) => Version::V10,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
@@ -175,6 +180,7 @@ impl Query {
     pub fn since(&self) -> Version {
         match self {
             Self::TaskHistory(search) => search.fields_since().max(Version::V8),
+            Self::Archive | Self::ArchiveFile { .. } => Version::V10,
             Self::NewestWithKey(_)
             | Self::SearchTasks { .. }
             | Self::Details(_, TaskPart::Row)

@@ -258,7 +258,9 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::LimitWait(_)
         | Query::Agenda
         | Query::Pauses
-        | Query::Roster => Ok(()),
+        | Query::Roster
+        | Query::Archive
+        | Query::ArchiveFile { .. } => Ok(()),
     }
 }
 

@@ -24,7 +24,7 @@ impl State {
             Command::Master(decision) => self.cost_of_decision(decision),
             Command::Expire { before } => self.cost_of_expiry(*before),
             // A new version may visit all tasks.
-            Command::Raise { .. } => self.contents().tasks() as usize,
+            Command::Raise { .. } => self.tasks.count_records(),
             Command::Renew { sessions } => sessions.len(),
             Command::Ticks(due) => due.iter().map(|due| due.dates.len()).sum::<usize>(),
             _ => 0,
@@ -46,8 +46,9 @@ impl State {
             Operation::ForgetTasks(tasks)
             | Operation::Acknowledge(tasks)
             | Operation::Erase(tasks)
+            | Operation::RemoveArchived(tasks)
             | Operation::Job(_, JobAction::Deliver(tasks)) => tasks.len(),
-            Operation::SetPrefixQuota { .. } => self.contents().tasks() as usize + self.keys.len(),
+            Operation::SetPrefixQuota { .. } => self.tasks.count_records() + self.keys.len(),
             Operation::DeclareDefaults(_, defaults) => defaults.len(),
             Operation::Purge(_) | Operation::RemoveEnded(_) | Operation::DecideHeld(..) => PAGE,
             Operation::Job(_, JobAction::Add { tasks, .. }) => 2 * tasks.len(),

@@ -7,6 +7,7 @@ pub(super) mod outlook;
 pub(super) mod stalls;
 
 use super::{ActorKindView, KindView, LimitView, Room, SetLine, SetPurpose, SetRange, State, Summary};
+use crate::archive::ArchiveStats;
 use crate::types::{ClusterTime, TaskId};
 
 /// Numbers of the whole state.
@@ -32,6 +33,8 @@ pub struct StateStats {
     pub singletons: Vec<ActorKindView>,
     /// As many sets of shards of applications, by name.
     pub shards: Vec<SetLine>,
+    /// The size and the condition of the archive.
+    pub archive: ArchiveStats,
 }
 
 impl StateStats {
@@ -58,6 +61,7 @@ impl State {
             actors: self.actor_kinds(&first(SetPurpose::Actors)),
             singletons: self.actor_kinds(&first(SetPurpose::Singleton)),
             shards: self.rights.shards.lines(&first(SetPurpose::Application)),
+            archive: self.archive_stats(),
         }
     }
 

@@ -8,10 +8,12 @@
 //! | `records` | the stored tasks |
 //! | `life` | the rules by which a task starts, ends, runs again and goes. Begin here |
 //! | `features` | plans, limits, jobs, steps and others, which report to `life` |
+//! | `archive` | the finished tasks that have moved to disk |
 //! | `views` | the answers to queries |
 //! | `accounts` | the sizes, the hashes and the snapshot image of all that |
 
 mod accounts;
+pub(super) mod archive;
 pub(super) mod definition;
 pub(super) mod features;
 mod life;
@@ -19,6 +21,7 @@ mod records;
 mod types;
 pub(super) mod views;
 
+use self::archive::Archive;
 pub use self::definition::packed_options::PackedOptions;
 pub use self::definition::requirements::Requirements;
 pub use self::definition::{Options, TaskDefinition};
@@ -99,6 +102,7 @@ pub struct Tasks {
     permits: Permits,
     jobs: Jobs,
     workflows: Workflows,
+    archive: Archive,
 }
 
 impl Tasks {
@@ -137,6 +141,7 @@ impl Tasks {
             self.jobs.next_time(),
             self.next_time_of_steps(),
             self.acknowledged.next_time(),
+            self.archive.next_time(),
         ])
     }
 
@@ -144,14 +149,21 @@ impl Tasks {
     pub(super) fn count(&self, summary: &mut Summary) {
         let Counts { pending, assigned, done, failed, results_recorded, results_refused, attempts, .. } =
             *self.records.counts();
-        (summary.pending, summary.assigned, summary.done, summary.failed) = (pending, assigned, done, failed);
+        (summary.pending, summary.assigned) = (pending, assigned);
+        summary.done = done + self.archive.count(TaskStage::Done);
+        summary.failed = failed + self.archive.count(TaskStage::Cancelled);
         (summary.results_recorded, summary.results_refused) = (results_recorded, results_refused);
         summary.attempts = attempts;
     }
 
+    /// Returns the number of records in memory.
+    pub(super) fn count_records(&self) -> usize {
+        self.records.len()
+    }
+
     /// Returns the number of cancelled tasks whose records still exist.
     pub fn cancelled(&self) -> u64 {
-        self.records.counts().cancelled
+        self.records.counts().cancelled + self.archive.count(TaskStage::Cancelled)
     }
 
     /// Adopts the rules of a cluster version that has just begun.

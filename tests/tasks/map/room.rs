@@ -74,6 +74,9 @@ fn numbers(first: usize, last: usize) -> Vec<String> {
 fn a_job_whose_outputs_exceed_the_room_comes_to_its_end() {
     let cluster = nearly_full();
     a_line_does_not_wait_for_the_results_that_wait_for_it(&cluster);
+    unprinted_outputs_move_to_the_archive(&cluster);
+    // Tasks that count for the quota of a prefix stay in memory.
+    out(&ask(&cluster, &["quota", "60MiB", "--prefix=exec"]));
     printed_outputs_give_way(&cluster);
     unprinted_outputs_stay_and_block_neither_keys_nor_locks(&cluster);
 }
@@ -86,6 +89,11 @@ fn a_line_does_not_wait_for_the_results_that_wait_for_it(cluster: &TestCluster) 
     // The nodes do this if the session of the run expires.
     out(&ask(cluster, &["task", "cancel", "t1", "--reason", REASON]));
     assert_eq!(run.finish(0), numbers(1, 12));
+}
+
+fn unprinted_outputs_move_to_the_archive(cluster: &TestCluster) {
+    let tasks = Run::start(cluster, 12, &["-j", "3", "-o", "name"], ":").finish(0);
+    assert_eq!((tasks.len(), out(&ask(cluster, &["task", "wait", &tasks[0]])).trim()), (12, "1"));
 }
 
 fn printed_outputs_give_way(cluster: &TestCluster) {

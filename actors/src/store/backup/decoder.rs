@@ -93,7 +93,9 @@ impl Decoder {
             Err(why) => return Err(self.damaged(why.to_string())),
         };
         self.stage = match (self.stage, &piece) {
-            (Stage::Description, Piece::Description(_)) | (Stage::Chunks, Piece::Chunk(_)) => Stage::Chunks,
+            (Stage::Description, Piece::Description(_)) | (Stage::Chunks, Piece::Chunk(_) | Piece::Archive(_)) => {
+                Stage::Chunks
+            }
             (Stage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
                 Stage::Nothing
             }

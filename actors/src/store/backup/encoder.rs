@@ -1,6 +1,7 @@
 //! Makes the parts of a backup, in their order.
 
 use bytes::Bytes;
+use protocol::archive::FilePart;
 use protocol::version::Version;
 use protocol::wire;
 use sha2::{Digest, Sha256};
@@ -32,6 +33,12 @@ impl Encoder {
     #[must_use]
     pub fn chunk(&mut self, chunk: Bytes) -> Bytes {
         self.piece(&Piece::Chunk(chunk)).into()
+    }
+
+    /// Returns the part with the next part of a file of the archive.
+    #[must_use]
+    pub fn archive(&mut self, part: FilePart) -> Bytes {
+        self.piece(&Piece::Archive(part)).into()
     }
 
     /// Returns the last part.

@@ -1,8 +1,8 @@
 //! Backups: files that hold the state of a cluster after one log entry.
 //!
 //! A file begins with the eight bytes `tenurebk` and the data format, as in the redb file. Pieces follow: a
-//! [`Description`], the chunks of a snapshot image in their order, and the end with a hash of everything before it.
-//! Each piece has its length, a checksum, and its content. All numbers are little-endian and have four bytes.
+//! [`Description`], the chunks of a snapshot image in their order, the files of the archive in parts, and the end with a
+//! hash of everything before it. Each piece has its length, a checksum, and its content. All numbers are little-endian and have four bytes.
 //!
 //! | part of a piece | content |
 //! |---|---|
@@ -23,6 +23,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use protocol::ClusterId;
+use protocol::archive::{Assembly, FileName, FilePart};
 use protocol::durable::SnapMeta;
 use protocol::replica::SavedState;
 use protocol::state::{Contents, Restore};
@@ -59,6 +60,8 @@ pub enum Piece {
     Chunk(Bytes),
     /// The last piece: the SHA-256 of all bytes before it.
     End([u8; 32]),
+    /// The next part of a file of the archive. Since format 15.
+    Archive(FilePart),
 }
 
 /// A backup that was read as a whole.
@@ -117,7 +120,17 @@ impl Backup {
     /// # Errors
     ///
     /// [`BackupError`] with the position and the cause.
-    pub fn read(mut source: impl Read) -> Result<Self, BackupError> {
+    pub fn read(source: impl Read) -> Result<Self, BackupError> {
+        Self::read_with(source, |_, _| {})
+    }
+
+    /// Does the same, and passes each file of the archive to `keep`.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`] with the position and the cause.
+    pub fn read_with(mut source: impl Read, mut keep: impl FnMut(FileName, &[u8])) -> Result<Self, BackupError> {
+        let mut assembly = Assembly::default();
         let mut decoder = Decoder::default();
         let (mut description, mut restore) = (None, Restore::default());
         let mut portion = vec![0; PORTION];
@@ -132,6 +145,11 @@ impl Backup {
                 match piece {
                     Piece::Description(found) => description = Some(*found),
                     Piece::Chunk(chunk) => restore.take(&chunk).map_err(|why| decoder.damaged(why.to_string()))?,
+                    Piece::Archive(part) => {
+                        let file =
+                            assembly.add(&part).map_err(|_| decoder.damaged("a file of the archive is invalid"))?;
+                        file.into_iter().for_each(|content| keep(part.name, &content));
+                    }
                     Piece::End(_) => {}
                 }
             }

@@ -84,6 +84,8 @@ words! {
         Disk = "disk",
         /// The certificate of a node expires within 14 days, or is not valid. The subject is the node.
         Certificate = "certificate",
+        /// Finished tasks cannot leave memory, because no majority of the voters stores them in its archive.
+        ArchiveStalled = "archive-stalled",
         /// The data uses 90% of the quota, or one category of data uses 90% of its share.
         Quota = "quota",
         /// Unfinished tasks use 80% of their limit.

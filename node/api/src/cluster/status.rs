@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
+use protocol::state::archive::ArchiveStats;
 use protocol::state::{Room, WorkerView};
-use protocol::{NodeId, effects, replica, state};
+use protocol::{ClusterTime, NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::{Body, Name};
 use crate::request::Raw;
-use crate::types::Schema;
+use crate::types::{Schema, millis};
 
 endpoints! {
     group "cluster";
@@ -122,6 +123,13 @@ pub struct Status {
     pub waits_for: Option<WaitsFor>,
     /// The counts of tasks and other objects, or null if the node cannot count them at the moment.
     pub tasks: Option<Counts>,
+    /// The memory that the data uses. Missing if the node cannot determine it at the moment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<MemoryStatus>,
+    /// The archive of finished tasks. Missing if the cluster version is below 10, or if the node cannot determine it at
+    /// the moment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveStatus>,
     /// True if the node is ready, which means that it has its final role and has received the data.
     pub ready: bool,
     /// The conditions that still have to be met before the node is ready.
@@ -230,6 +238,45 @@ pub struct Counts {
     pub state_hash: String,
     /// The cluster time of the counted data, in milliseconds.
     pub time_ms: u64,
+}
+
+/// The memory that the data uses on each node that holds the log. `GET /v1/quota` has the details.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MemoryStatus {
+    /// The amount of the quota that is in use.
+    pub taken_bytes: u64,
+    /// The quota.
+    pub quota_bytes: u64,
+}
+
+/// The archive: the finished tasks that have moved from memory to the disk of each node that holds the log.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ArchiveStatus {
+    /// True if finished tasks move to disk. This requires a majority of voters with a data directory.
+    pub is_on: bool,
+    /// The number of archived tasks.
+    pub tasks: u64,
+    /// The size of these tasks on the disk of each node.
+    pub disk_bytes: u64,
+    /// The part of `disk_bytes` that belongs to tasks whose `keep` period has ended.
+    pub retained_bytes: u64,
+    /// The limit of `retained_bytes`. Above it, the oldest of these tasks are removed.
+    pub retained_max_bytes: u64,
+    /// The amount of the quota that the archive uses for its index, for idempotency keys, and for tasks that are not on
+    /// disk yet.
+    pub memory_bytes: u64,
+    /// The time after its end for which a task with the default `keep` period stays readable, in milliseconds.
+    pub retention_ms: u64,
+    /// The time for which the archive reaches back in milliseconds, if the size limit has made it shorter than
+    /// `retention_ms`. Otherwise null.
+    pub trimmed_to_ms: Option<u64>,
+    /// The time for which finished tasks have been waiting for a majority of the voters to store them, in milliseconds,
+    /// if it exceeds ten seconds. Otherwise null.
+    pub stalled_for_ms: Option<u64>,
 }
 
 /// The response to `GET /v1/master`: the master, as the responding node knows it.
@@ -487,6 +534,30 @@ impl From<Room> for Quota {
             steps_bytes: 0,
             steps_max_bytes: 0,
             prefixes: Vec::new(),
+        }
+    }
+}
+
+impl From<Room> for MemoryStatus {
+    fn from(room: Room) -> Self {
+        Self { taken_bytes: room.taken, quota_bytes: room.quota.0 }
+    }
+}
+
+impl ArchiveStatus {
+    /// Converts the statistics that were read at the cluster time `now`.
+    #[must_use]
+    pub fn new(stats: &ArchiveStats, now: ClusterTime) -> Self {
+        Self {
+            is_on: stats.is_on,
+            tasks: stats.tasks,
+            disk_bytes: stats.bytes,
+            retained_bytes: stats.retained_bytes,
+            retained_max_bytes: stats.retained_limit,
+            memory_bytes: stats.memory_bytes,
+            retention_ms: millis(stats.retention),
+            trimmed_to_ms: stats.trimmed_until.map(|end| millis(now.since(end))),
+            stalled_for_ms: stats.stalled_for.map(millis),
         }
     }
 }

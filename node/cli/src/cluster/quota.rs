@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Returns a size in a unit that fits it. Unlike the cluster, a prefix can have a very small quota.
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
         1024..1_048_576 => format!("{:.1} KiB", bytes as f64 / 1024.0),

@@ -1,6 +1,7 @@
 //! `tenure status`: the state of the cluster on one screen, even if the cluster does not work. The exit code says if
 //! it does.
 
+mod storage;
 mod watch;
 
 use std::time::{Duration, Instant};
@@ -240,6 +241,12 @@ fn lines(
                 tasks.pending, tasks.assigned, tasks.done, tasks.failed, tasks.results_refused
             ),
         );
+    }
+    if let Some(memory) = &status.memory {
+        line("memory", storage::memory(memory));
+    }
+    if let Some(archive) = &status.archive {
+        line("archive", storage::archive(archive));
     }
     lines.extend(found.into_iter().flat_map(|found| problems::lines(found, output)));
     lines

@@ -74,7 +74,9 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     let further = [Some(if is_wide { "INPUT" } else { "COMMAND" }), Some("FROM"), has_keys.then_some("KEY")];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
-    let mut pages = cluster.pages(task::LIST.rows(), query.clone(), filter.limit);
+    // The list for a key begins at the task with that key, and the tasks behind it may have large results.
+    let limit = if only.is_some() && filter.after.is_none() { filter.limit.min(1) } else { filter.limit };
+    let mut pages = cluster.pages(task::LIST.rows(), query.clone(), limit);
     let (mut next, mut is_empty) = (None, true);
     while let Some(mut page) = pages.next().await? {
         page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));

@@ -29,5 +29,7 @@ pub use self::code::Step;
 #[doc(hidden)]
 pub use self::endings::run_handler;
 pub use self::first::First;
+#[doc(hidden)]
+pub use self::requests::change_step;
 pub use self::started::Started;
 pub use self::waits::Signal;

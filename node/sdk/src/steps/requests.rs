@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{Operation, Query, Remedy, StepAction, StepPage, StepQuery, StepRecord};
+use protocol::state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
 
 use crate::client::{Client, ClientInternals as _};
@@ -67,7 +67,7 @@ impl Client {
     pub async fn signal_raw(&self, task: TaskId, name: &str, value: impl Into<Bytes>) -> Result<(), Error> {
         let value: Bytes = value.into();
         StepRefusal::check_value(&value).map_err(Error::Step)?;
-        self.write(Operation::Step { task, name: name.into(), action: StepAction::Signal(value) }).await.map(drop)
+        change_step(self, task, name, StepAction::Signal(value)).await.map(drop)
     }
 
     /// Adds a signal to a task's signal queue. The value is serialized as JSON, of at most 256 KiB. The task's waits
@@ -144,7 +144,33 @@ impl Client {
     /// [`Error::Step`] if the step with this name is of a kind that cannot be skipped, and [`Error::Ended`] if the task
     /// finished before it reached the step; see [`Error`].
     pub async fn skip_wait(&self, task: TaskId, name: &str) -> Result<(), Error> {
-        self.write(Operation::Step { task, name: name.into(), action: StepAction::Skip }).await.map(drop)
+        change_step(self, task, name, StepAction::Skip).await.map(drop)
+    }
+}
+
+/// Changes a step, and returns it.
+///
+/// The log cannot read the steps of an archived task, and refuses all changes. So the client recognises the repetition
+/// of a signal or a skip, which succeeds as it does for a task in memory.
+#[doc(hidden)]
+pub async fn change_step(client: &Client, task: TaskId, name: &str, action: StepAction) -> Result<StepRecord, Error> {
+    let signal = match &action {
+        StepAction::Signal(value) => Some(StepOutcome::Value(value.clone())),
+        _ => None,
+    };
+    let may_be_repeated = signal.is_some() || matches!(action, StepAction::Skip);
+    match client.write(Operation::Step { task, name: name.into(), action }).await {
+        Err(Error::Ended) if may_be_repeated => {
+            let mut query = StepQuery::new(task);
+            query.only = Some(name.into());
+            let page: StepPage = client.read(Query::Steps(query)).await?.try_into()?;
+            let is_repeated = |step: &StepRecord| match signal {
+                Some(_) => step.kind == StepKind::Signal && step.outcome == signal,
+                None => matches!(step.kind, StepKind::Signal | StepKind::Sleep) && step.outcome.is_some(),
+            };
+            page.steps.into_iter().find(is_repeated).ok_or(Error::Ended)
+        }
+        written => Ok(written?.try_into()?),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tasks: their submission, their rules and their workers.
 
 mod acknowledgements;
+pub mod archived;
 pub mod attached;
 pub mod dead_tasks;
 pub mod details;

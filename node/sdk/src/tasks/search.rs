@@ -7,6 +7,7 @@ use protocol::state::bounds::MAX_KIND;
 use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
 use protocol::{ClusterTime, TaskId};
 
+use super::archived;
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
 
@@ -182,8 +183,15 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     let begin = Instant::now();
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
-    if has_prefix(client) {
-        return purge_found(client, purge, removed, filter, timeout.saturating_sub(begin.elapsed())).await;
+    let has_archive = removed == Removed::Ended && archived::exist(client).await?;
+    if has_prefix(client) && !has_archive {
+        return purge_found(client, purge, (removed, false), filter, timeout.saturating_sub(begin.elapsed())).await;
+    }
+    if has_archive {
+        let newest = find(client, TaskFilter::default(), TaskRange::Before(purge.before), 1, timeout).await?;
+        let before = newest.tasks.first().map(|task| task.id.next()).or(purge.before);
+        let purge = Purge { before, ..purge.clone() };
+        return purge_found(client, &purge, (removed, true), filter, timeout.saturating_sub(begin.elapsed())).await;
     }
     // Without an end, clients that continue submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
@@ -193,12 +201,12 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     purge_range(client, range, removed, timeout.saturating_sub(begin.elapsed())).await
 }
 
-/// Removes the tasks of a client with a prefix. A command removes one kind or all, so this searches for the
-/// client's tasks, and removes those of each page kind by kind.
+/// Searches for the tasks, and removes those of each page. That is needed for a client with a prefix, because a command
+/// removes one kind or all, and for archived tasks, which a command must name.
 async fn purge_found(
     client: &Client,
     purge: &Purge,
-    removed: Removed,
+    (removed, has_archive): (Removed, bool),
     filter: TaskFilter,
     timeout: Duration,
 ) -> Result<Purged, Error> {
@@ -222,6 +230,10 @@ async fn purge_found(
                 // A write has failed. The caller learns how many tasks are removed, and continues with this page.
                 return Ok(Purged { next: Some(purged.next.unwrap_or_default()), ..purged });
             }
+        }
+        if has_archive {
+            let tasks: Vec<TaskId> = page.tasks.iter().map(|task| task.id).filter(|task| is_early(*task)).collect();
+            purged.count += Box::pin(archived::remove_families(client, &tasks)).await?;
         }
         purged.next = page.next.filter(|next| is_early(*next));
         if purged.next.is_none() || begin.elapsed() >= timeout {

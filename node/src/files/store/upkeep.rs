@@ -11,7 +11,7 @@ use std::time::Duration;
 use actors::KnownMaster;
 use futures_util::TryStreamExt as _;
 use protocol::{ClusterId, NodeId, TaskId};
-use sdk::client::{Client, ClientInternals as _};
+use sdk::client::Client;
 use sdk::error::Error;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -90,7 +90,7 @@ impl Store {
 async fn needless(names: &[String], client: &Client) -> Result<Vec<String>, Error> {
     let (tasks, objects): (Vec<TaskId>, Vec<&String>) =
         names.iter().filter_map(|name| Some((task_of(name)?, name))).unzip();
-    let records = client.describe(&tasks).await?;
+    let records = crate::files::records::within_keep(client, &tasks).await?;
     let forgotten = objects.into_iter().zip(records).filter(|(_, record)| record.is_none()).map(|(name, _)| name);
     Ok(forgotten.chain(names.iter().filter(|name| name.starts_with(PROBE))).cloned().collect())
 }

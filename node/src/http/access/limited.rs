@@ -87,7 +87,14 @@ impl Limited {
         }
         for object in unnamed {
             match (self.check(object, timeout).await, &mut work) {
-                (Err(Error::NotFound), Work::Write(Operation::ForgetTasks(tasks) | Operation::Acknowledge(tasks))) => {
+                (
+                    Err(Error::NotFound),
+                    Work::Write(
+                        Operation::ForgetTasks(tasks)
+                        | Operation::Acknowledge(tasks)
+                        | Operation::RemoveArchived(tasks),
+                    ),
+                ) => {
                     tasks.retain(|task| Unnamed::Task(*task) != object);
                 }
                 (checked, _) => checked?,

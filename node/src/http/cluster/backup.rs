@@ -1,7 +1,7 @@
 //! The route `/v1/backup`: the whole state of the cluster after one log entry, as a file.
 //!
 //! A replica freezes its state, and this node reads it chunk by chunk. If this node does not hold the log, that is the
-//! master. The frozen state is read only as fast as the client takes the file.
+//! master. The frozen state is read only as fast as the client takes the file. The files of the archive follow it.
 //!
 //! # Invariants
 //!
@@ -19,6 +19,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use protocol::archive::{ArchiveStats, FileName, FilePart};
 use protocol::state::{FrozenId, FrozenState, Query};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -41,6 +42,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
     crate::compat::check_backup_client(&headers, version)?;
+    let bundles = if crate::compat::has_archive(version) { state.answer(count_bundles(&client)).await? } else { 0 };
     let status = state.node.status().await.ok_or_else(not_running)?;
     let description = Description {
         cluster: state.node.identity().cluster.clone(),
@@ -52,7 +54,9 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     audit::record(&audit::Event::BackupStarted { by: admission::client_name() });
     let (encoder, first) = Encoder::begin(version, description);
     let stopping = state.stopping.clone();
-    let sending = Sending { client, stopping, of: id, next: 0, pause: Duration::ZERO, encoder, _place: place };
+    let next = Next::Chunk(0);
+    let sending =
+        Sending { client, stopping, of: id, next, bundles, file: None, pause: Duration::ZERO, encoder, _place: place };
     let rest = stream::try_unfold(Some(sending), |sending: Option<Sending>| async move {
         match sending {
             Some(sending) => sending.step().await,
@@ -68,6 +72,24 @@ async fn freeze(client: &Client) -> Result<FrozenState, Error> {
     Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 
+/// Returns a number above those of all bundles that the frozen state has.
+async fn count_bundles(client: &Client) -> Result<u64, Error> {
+    Ok(ArchiveStats::try_from(client.read(Query::Archive).await?)?.next_bundle)
+}
+
+/// The next piece of a backup.
+#[derive(Clone, Copy)]
+enum Next {
+    /// The chunk of the frozen state with this number.
+    Chunk(u32),
+    /// A part of the first file of the archive from this bundle on.
+    Archive {
+        bundle: u64,
+        offset: u64,
+    },
+    End,
+}
+
 /// A backup that is being sent.
 struct Sending {
     client: Client,
@@ -75,8 +97,11 @@ struct Sending {
     stopping: CancellationToken,
     /// The frozen state.
     of: FrozenId,
-    /// The number of the next chunk.
-    next: u32,
+    next: Next,
+    /// The number of the first bundle that is younger than the frozen state.
+    bundles: u64,
+    /// The file of the last part. An erasure may replace it while it is being read.
+    file: Option<FileName>,
     /// The time to wait before the next chunk is requested.
     pause: Duration,
     encoder: Encoder,
@@ -88,31 +113,60 @@ impl Sending {
     /// Returns the next part of the file, and the rest of the backup unless this was the last part.
     async fn step(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let stopping = self.stopping.clone();
-        let chunk = tokio::select! {
+        let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
-            chunk = self.chunk() => chunk.map_err(|error| error.to_string()),
+            piece = self.piece() => piece.map_err(|error| error.to_string()),
         };
-        match chunk {
-            Ok(Some(chunk)) => {
-                self.next += 1;
-                Ok(Some((self.encoder.chunk(chunk), Some(self))))
-            }
+        match piece {
+            Ok(Some(piece)) => Ok(Some((piece, Some(self)))),
             Ok(None) => Ok(Some((self.encoder.end(), None))),
             Err(why) => {
-                tracing::warn!("a backup was broken off after {} chunks: {why}", self.next);
+                tracing::warn!("a backup was broken off: {why}");
                 Err(io::Error::other(why))
             }
         }
     }
 
-    /// Reads the next chunk. `None` after the last one.
-    async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
+    /// Returns the next piece, or `None` if only the end is left.
+    async fn piece(&mut self) -> Result<Option<Bytes>, Error> {
+        loop {
+            let piece = match self.next {
+                Next::Chunk(place) => self.chunk(place).await?,
+                Next::Archive { bundle, offset } if bundle < self.bundles => self.archive_part(bundle, offset).await?,
+                Next::Archive { .. } | Next::End => return Ok(None),
+            };
+            if piece.is_some() {
+                return Ok(piece);
+            }
+        }
+    }
+
+    async fn chunk(&mut self, place: u32) -> Result<Option<Bytes>, Error> {
         tokio::time::sleep(self.pause).await;
         let begun = Instant::now();
-        let query = Query::FrozenChunk { of: self.of, place: self.next };
-        let answer = self.client.read_stale(query).await?;
+        let chunk: Option<Bytes> =
+            self.client.read_stale(Query::FrozenChunk { of: self.of, place }).await?.try_into()?;
         self.pause = begun.elapsed().min(PAUSE_MAX);
-        Ok(answer.try_into()?)
+        self.next = if chunk.is_some() { Next::Chunk(place + 1) } else { Next::Archive { bundle: 0, offset: 0 } };
+        Ok(chunk.map(|chunk| self.encoder.chunk(chunk)))
+    }
+
+    /// The read is linearizable, because a replica that is behind may not know yet that a bundle has left the state.
+    async fn archive_part(&mut self, bundle: u64, offset: u64) -> Result<Option<Bytes>, Error> {
+        let part: Option<FilePart> = self.client.read(Query::ArchiveFile { bundle, offset }).await?.try_into()?;
+        let Some(part) = part.filter(|part| part.name.bundle < self.bundles) else {
+            self.next = Next::End;
+            return Ok(None);
+        };
+        let bundle = part.name.bundle;
+        let is_replaced = part.offset > 0 && self.file != Some(part.name);
+        self.file = Some(part.name);
+        self.next = match (is_replaced, part.is_last) {
+            (true, _) => Next::Archive { bundle, offset: 0 },
+            (false, true) => Next::Archive { bundle: bundle + 1, offset: 0 },
+            (false, false) => Next::Archive { bundle, offset: part.offset + part.bytes.len() as u64 },
+        };
+        Ok((!is_replaced).then(|| self.encoder.archive(part)))
     }
 }
 

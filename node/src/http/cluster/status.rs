@@ -6,11 +6,12 @@ use std::time::Duration;
 use api::cluster::status::{self, MembersQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::types;
-use api::types::{Counts, Fetching, Master, Members, Schema, Status, Unready, WaitsFor};
+use api::types::{ArchiveStatus, Counts, Fetching, Master, Members, MemoryStatus, Schema, Status, Unready, WaitsFor};
 use axum::http::HeaderMap;
 use futures_util::StreamExt as _;
 use protocol::effects::Part;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
+use protocol::state::archive::ArchiveStats;
 use protocol::state::{Answer as StateAnswer, KindPause, Query, Summary, WorkerView};
 use protocol::{ClusterId, ClusterTime, NodeId, replica};
 use sdk::client::{Client, ClientInternals as _};
@@ -43,10 +44,8 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
     let is_led = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
     let waits_for = (!is_led).then(|| state.node.unled(&status, "there is no master at the moment"));
-    let tasks = match summary(&state).await {
-        Some(summary) => Some(counts(&summary, cancelled(&state).await)),
-        None => None,
-    };
+    let (tasks, memory, archive) = futures_util::join!(task_counts(&state), memory(&state), archive(&state));
+    let now = tasks.as_ref().map(|tasks| ClusterTime(tasks.time_ms));
     Ok(Status {
         schema: Schema,
         cluster: identity.cluster.clone(),
@@ -74,6 +73,8 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
         fetching: status.fetching.map(Fetching::from),
         waits_for: waits_for.map(WaitsFor::from),
         tasks,
+        memory,
+        archive: archive.zip(now).map(|(archive, now)| ArchiveStatus::new(&archive, now)),
         ready: unready.is_empty(),
         unready,
         drained: pauses.workers.into_iter().map(|node| name_of(&members, node)).collect(),
@@ -143,6 +144,21 @@ pub(crate) async fn summary(state: &HttpState) -> Option<Summary> {
         Ok(StateAnswer::Summary(summary)) => Some(summary),
         _ => None,
     }
+}
+
+async fn task_counts(state: &HttpState) -> Option<Counts> {
+    let summary = summary(state).await?;
+    Some(counts(&summary, cancelled(state).await))
+}
+
+async fn memory(state: &HttpState) -> Option<MemoryStatus> {
+    let client = state.node.client().timeout(TIMEOUT).stale();
+    client.quota().await.ok().map(MemoryStatus::from)
+}
+
+async fn archive(state: &HttpState) -> Option<ArchiveStats> {
+    let client = state.node.client().timeout(TIMEOUT).stale();
+    client.read_if_known::<ArchiveStats>(Query::Archive).await.ok().flatten()
 }
 
 /// Returns the number of cancelled tasks. It is zero if a node of the first release answers, because that release

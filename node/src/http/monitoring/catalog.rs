@@ -46,10 +46,11 @@ const fn summary(name: &'static str, help: &'static str) -> Metric {
 }
 
 /// All metrics, under the titles of their subjects.
-pub const SUBJECTS: [(&str, &[Metric]); 7] = [
+pub const SUBJECTS: [(&str, &[Metric]); 8] = [
     ("Cluster", CLUSTER),
     ("Tasks", TASKS),
     ("Quota", QUOTA),
+    ("Archive", ARCHIVE),
     ("Actors and shards", ACTORS),
     ("Sessions", SESSIONS),
     ("Log and disk", STORAGE),
@@ -136,6 +137,36 @@ const QUOTA: &[Metric] = &[
     gauge("tenure_quota_bytes", "The quota: the maximum size of all data."),
     gauge("tenure_backlog_bytes", "Size of the backlog: the tasks that are waiting or running."),
     gauge("tenure_backlog_limit_bytes", "Size of the backlog above which new submissions must wait."),
+];
+
+const ARCHIVE: &[Metric] = &[
+    gauge("tenure_archive_tasks", "Finished tasks that have moved from memory to the archive."),
+    gauge("tenure_archive_bytes", "Size of the archive on the disk of each node that holds the log."),
+    gauge("tenure_archive_retained_bytes", "Size of the archived tasks whose `keep` period has ended."),
+    gauge(
+        "tenure_archive_retained_limit_bytes",
+        "Size of the archived tasks whose `keep` period has ended, above which the oldest are removed.",
+    ),
+    gauge("tenure_archive_memory_bytes", "Memory that the archive uses. It counts against the quota."),
+    gauge(
+        "tenure_archive_retention_seconds",
+        "Time after its end for which a task with the default `keep` period stays readable.",
+    ),
+    gauge(
+        "tenure_archive_reach_seconds",
+        "The retention period, or the shorter time to which the size limit has trimmed the archive.",
+    ),
+    gauge(
+        "tenure_archive_stalled_seconds",
+        "Time for which finished tasks have been waiting for a majority of the voters to store them. It is 0 for the \
+         first ten seconds.",
+    ),
+    gauge("tenure_archive_failing", "1 while this node cannot write to its archive, otherwise 0."),
+    gauge(
+        "tenure_archive_missing_files",
+        "Archive files with tasks within their `keep` period that this node still has to fetch from other nodes.",
+    ),
+    gauge("tenure_archive_lost_files", "Archive files with tasks within their `keep` period that no voter has."),
 ];
 
 const ACTORS: &[Metric] = &[

@@ -12,8 +12,10 @@ use std::time::Duration;
 use api::cluster::monitoring;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
+use protocol::ClusterTime;
 use protocol::effects::Part;
 use protocol::replica::{Stats, Status, TaskTimes};
+use protocol::state::archive::ArchiveStats;
 use protocol::state::{LimitView, Room, StateStats};
 use sdk::error::Error;
 use sdk::tasks::schedules;
@@ -52,6 +54,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         add_tasks(&mut page, &stats);
         add_times(&mut page, &tasks);
         add_room(&mut page, &stats.room);
+        add_archive(&mut page, &stats.archive, stats.summary.time);
         add_limits(&mut page, &stats.limits);
         actor_metrics::add(&mut page, &stats);
     }
@@ -192,6 +195,18 @@ fn add_room(page: &mut Page, room: &Room) {
     page.gauge("tenure_backlog_limit_bytes", room.backlog_limit);
     page.gauge("tenure_data_bytes", room.taken);
     page.gauge("tenure_quota_bytes", room.quota.0);
+}
+
+fn add_archive(page: &mut Page, archive: &ArchiveStats, now: ClusterTime) {
+    let reach = archive.trimmed_until.map_or(archive.retention, |end| now.since(end));
+    page.gauge("tenure_archive_tasks", archive.tasks);
+    page.gauge("tenure_archive_bytes", archive.bytes);
+    page.gauge("tenure_archive_retained_bytes", archive.retained_bytes);
+    page.gauge("tenure_archive_retained_limit_bytes", archive.retained_limit);
+    page.gauge("tenure_archive_memory_bytes", archive.memory_bytes);
+    page.gauge("tenure_archive_retention_seconds", archive.retention.as_secs());
+    page.gauge("tenure_archive_reach_seconds", reach.as_secs());
+    page.gauge("tenure_archive_stalled_seconds", archive.stalled_for.unwrap_or_default().as_secs());
 }
 
 fn add_limits(page: &mut Page, limits: &[LimitView]) {

@@ -82,7 +82,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no folders, so a script imports each other one as `./NAME`.
-const FILES: [File; 35] = [
+const FILES: [File; 36] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("logs.css", "text/css; charset=utf-8", include_str!("page/assets/logs.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),
@@ -107,6 +107,7 @@ const FILES: [File; 35] = [
     ("jobs.js", SCRIPT, include_str!("page/batch/jobs.js")),
     ("history.js", SCRIPT, include_str!("page/batch/history.js")),
     ("failures.js", SCRIPT, include_str!("page/batch/failures.js")),
+    ("throughput.js", SCRIPT, include_str!("page/batch/throughput.js")),
     ("listing.js", SCRIPT, include_str!("page/lists/listing.js")),
     ("filters.js", SCRIPT, include_str!("page/lists/filters.js")),
     ("rows.js", SCRIPT, include_str!("page/lists/rows.js")),

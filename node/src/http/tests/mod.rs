@@ -44,6 +44,7 @@ use protocol::durable::{ConfState, GENESIS, SnapMeta};
 use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
 use protocol::replica::{Stats, Status, TaskTimes};
+use protocol::state::archive::ArchiveStats;
 use protocol::state::{
     ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, JobAnswer, MasterCommand, Offer,
     OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
@@ -83,6 +84,8 @@ struct Toy {
     events: Mutex<Vec<ClusterEvent>>,
     /// The answer of the master about waiting tasks. If it is empty, the state answers.
     waits: Mutex<Vec<TaskWait>>,
+    /// The statistics of the archive. If there are none, the state answers.
+    archive: Mutex<Option<ArchiveStats>>,
 }
 
 impl Toy {
@@ -101,6 +104,7 @@ impl Toy {
             chunks: AtomicUsize::new(usize::MAX),
             events: Mutex::default(),
             waits: Mutex::default(),
+            archive: Mutex::default(),
         })
     }
 
@@ -204,6 +208,11 @@ impl Toy {
         }
     }
 
+    fn archive_stats(&self) -> ArchiveStats {
+        let given = self.archive.lock().unwrap().clone();
+        given.unwrap_or_else(|| self.state.lock().unwrap().0.stats().archive)
+    }
+
     fn fence(&self, task: TaskId) -> Fence {
         match self.state.lock().unwrap().0.task_state(task) {
             Some(protocol::state::TaskState::Assigned { fence, .. }) => fence,
@@ -298,6 +307,7 @@ impl Backend for Toy {
                 Work::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().unwrap().is_empty() => {
                     Ok(Answer::Waits(self.waits.lock().unwrap().clone()))
                 }
+                Work::Read(Query::Archive, _) => Ok(Answer::Archive(Box::new(self.archive_stats()))),
                 Work::HandOver { .. } => Ok(Answer::Ok),
                 Work::Read(query, _) => Ok(self.state.lock().unwrap().0.query(&query)),
                 Work::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
@@ -358,7 +368,8 @@ impl NodeAccess for ToyNode {
     }
 
     fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
-        let state = self.toy.state.lock().unwrap().0.stats();
+        let mut state = self.toy.state.lock().unwrap().0.stats();
+        state.archive = self.toy.archive_stats();
         std::future::ready(Some(Stats { state, tasks: TaskTimes::default() })).boxed()
     }
 

@@ -85,6 +85,7 @@ impl Builder {
             build: self.build,
             task_logs: self.task_logs,
             history: self.history,
+            result_retention: self.result_retention,
             is_tracing: self.is_tracing,
         })
     }

@@ -86,6 +86,7 @@ pub struct Builder {
     zookeeper: Option<ZooKeeperPort>,
     task_logs: task_logs::Limits,
     history: HistorySettings,
+    result_retention: Duration,
     store: Option<String>,
     store_config: Option<PathBuf>,
     is_tracing: bool,
@@ -144,6 +145,7 @@ impl Builder {
             zookeeper: None,
             task_logs: task_logs::Limits::default(),
             history: HistorySettings::default(),
+            result_retention: RESULT_RETENTION,
             store: None,
             store_config: None,
             is_tracing: false,
@@ -455,6 +457,16 @@ impl Builder {
         self
     }
 
+    /// Sets the time after the end of a task for which its result and its steps stay readable, unless its submitter has
+    /// chosen a `keep` time. The default is seven days, and zero means that they are deleted at the end of the default
+    /// `keep` time. The limits of [`Self::task_history`] also apply.
+    ///
+    /// The setting takes effect when a majority of the voters has it. It needs their data directories.
+    pub fn result_retention(mut self, retention: Duration) -> Self {
+        self.result_retention = retention;
+        self
+    }
+
     /// Stores the outputs of commands in a directory that the machines share, or in the bucket `s3://BUCKET/PREFIX`.
     /// Then outputs of any size outlive their node. All voters need the same store, which is optional for other nodes.
     ///
@@ -591,3 +603,6 @@ pub(crate) fn build() -> Build {
 /// little else.
 #[doc(hidden)]
 pub const SNAPSHOT_EVERY_MIN: u64 = 10;
+
+/// The default of [`Builder::result_retention`].
+pub(super) const RESULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);

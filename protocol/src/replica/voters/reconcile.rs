@@ -52,6 +52,9 @@ impl Replica {
                 }
             }
         };
+        if !self.archive_allows(now, &voters, effects) {
+            return;
+        }
         effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
         let target = Target { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
         let (context, epoch) = (self.context(), self.consensus.epoch());

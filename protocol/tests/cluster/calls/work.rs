@@ -287,7 +287,7 @@ impl History {
             }
             Work::Write(Operation::SetQuota(_)) => Kind::Quota,
             Work::Write(Operation::Acknowledge(_) | Operation::Erase(_) | Operation::Limit(_)) => Kind::Order,
-            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => Kind::Order,
+            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_) | Query::Task(_), _) => Kind::Order,
             Work::Write(Operation::Roster(_)) => Kind::Roster,
             Work::Write(Operation::Report { .. } | Operation::DecideHeld(..) | Operation::Step { .. }) => Kind::Order,
             Work::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
@@ -464,7 +464,7 @@ impl History {
             }
             (Kind::Order, Answer::Purged { .. } | Answer::Erased(_) | Answer::Jobs(_) | Answer::Step(_)) => Ok(()),
             (Kind::Roster | Kind::Quota | Kind::EndSession | Kind::Order, Answer::Ok) => Ok(()),
-            (Kind::Order, Answer::Submitted(_) | Answer::Count(_) | Answer::Written(_)) => Ok(()),
+            (Kind::Order, Answer::Submitted(_) | Answer::Count(_) | Answer::Written(_) | Answer::Task(_)) => Ok(()),
             (Kind::Right(asked), answer) => self.claims.judge(asked, answer, oracle, is_read_safe),
             (kind, Answer::Refused(_)) => {
                 self.is_undone(&kind);

@@ -22,6 +22,7 @@ impl Tasks {
             self.lineages.digest(),
             self.jobs.digest(),
             self.workflows.digest(),
+            self.archive.digest(),
         ];
         parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
     }

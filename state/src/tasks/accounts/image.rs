@@ -17,20 +17,7 @@ impl Tasks {
 
     /// Returns all tasks as records of a snapshot image, then their plans and undo records, and then the limits.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = Entry> {
-        let tasks = self.records.into_stored().flat_map(|stored| {
-            let (payload, task) = match stored {
-                StoredTask::Packed(task) => (None, Entry::PackedTask(task)),
-                StoredTask::Whole(record) => {
-                    let (payload, record) = record.parts();
-                    let item = match record.options.clone() {
-                        options if options.is_empty() => Item::Task(record),
-                        options => Item::TaskWith(record, options),
-                    };
-                    (payload, Entry::Item(item))
-                }
-            };
-            payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
-        });
+        let tasks = self.records.into_stored().flat_map(StoredTask::into_entries);
         let plans = self.stopping.into_items().chain(self.workflows.into_items());
         let plans = plans.chain(self.jobs.into_items()).chain(self.plans.into_items());
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
@@ -40,7 +27,8 @@ impl Tasks {
             .chain(self.acknowledged.into_items())
             .chain(self.lineages.into_items())
             .chain(self.erased.into_items())
-            .chain(self.pins.into_items());
+            .chain(self.pins.into_items())
+            .chain(self.archive.into_items());
         tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
     }
 
@@ -51,14 +39,12 @@ impl Tasks {
 
     /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
     pub(crate) fn restore(&mut self, record: Arc<Record>, options: PackedOptions, payload: Option<Bytes>) -> bool {
-        let mut record = Arc::unwrap_or_clone(record);
-        record.options = options;
-        let is_sound = record.restore(payload);
+        let Some(record) = Record::restored(record, options, payload) else { return false };
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
         let is_known = id > self.records.last_id() || self.records.contains_key(&id);
         // A plan comes after all tasks, because its effect depends on the tasks that have ended.
-        is_sound && !has_long_key && !is_known && self.plans.is_empty() && self.enter(record)
+        !has_long_key && !is_known && self.plans.is_empty() && self.enter(record)
     }
 
     /// Adds the row of a feature. Returns false if it is invalid, a duplicate or in the wrong order.
@@ -87,7 +73,26 @@ impl Tasks {
             Item::Unmet(task, unmet) => self.restore_unmet(task, unmet),
             Item::Successor(task, next) => self.add_successor(task, next),
             Item::Erased(number, first, last) => self.restore_erased(number, first, last),
+            Item::Archive(item) => self.restore_archive(item),
             _ => false,
         }
+    }
+}
+
+impl StoredTask {
+    /// Returns the records of a snapshot image for this task: its input if that is large, and then the task.
+    pub(in crate::tasks) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        let (payload, task) = match self {
+            Self::Packed(task) => (None, Entry::PackedTask(task)),
+            Self::Whole(record) => {
+                let (payload, record) = record.parts();
+                let item = match record.options.clone() {
+                    options if options.is_empty() => Item::Task(record),
+                    options => Item::TaskWith(record, options),
+                };
+                (payload, Entry::Item(item))
+            }
+        };
+        payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
     }
 }

@@ -31,7 +31,7 @@ impl Tasks {
     }
 
     /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
-    pub(in crate::tasks) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+    pub(crate) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
         let bare = self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
         if options.is_empty() {
             return bare;
@@ -60,7 +60,7 @@ impl Tasks {
         let plans =
             self.plans.bytes() + self.undo.bytes() + self.unmet.bytes() + self.runners.bytes() + self.reports.bytes();
         let kept = self.pins.bytes() + self.acknowledged.bytes() + self.jobs.bytes() + self.workflows.bytes();
-        let traces = self.lineages.bytes() + self.erased.bytes();
+        let traces = self.lineages.bytes() + self.erased.bytes() + self.archive.bytes();
         self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + traces + kept
     }
 
@@ -81,7 +81,8 @@ impl Tasks {
         let around = self.records.counts().assigned * whole
             + self.records.counts().pending * pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
-        (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(around) + self.undo.bytes()
+        let records = (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(around);
+        records + self.undo.bytes() + self.archive.bytes() / 2
     }
 
     /// Weighs all records by the rules of a cluster version.

@@ -16,6 +16,7 @@ use imbl::{OrdMap, OrdSet};
 use crate::bounds::{MAX_FORGOTTEN, Quota, check_key, check_size};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
+use crate::tasks::archive::Pressure;
 use crate::tasks::{Delivery, Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
 use crate::{Answer, Refused, TaskStage};
@@ -100,9 +101,10 @@ impl Acknowledged {
 
 impl Tasks {
     /// Acknowledges those of these tasks that have ended and stopped. Answers with the number of new acknowledgements.
-    pub(crate) fn acknowledge(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+    pub(crate) fn acknowledge(&mut self, tasks: &[TaskId], pressure: Pressure) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
-        Ok(Answer::Count(tasks.iter().map(|&id| u64::from(self.add_acknowledged(id))).sum()))
+        let new = tasks.iter().filter(|&&id| self.add_acknowledged(id) || self.acknowledge_archived(id, pressure));
+        Ok(Answer::Count(new.count() as u64))
     }
 
     /// Acknowledges one task. Returns false if that was done before, or if its record is missing or still needed.
@@ -132,7 +134,7 @@ impl Tasks {
     /// Returns the acknowledged task whose record must give way next, if all other data takes so many bytes.
     pub(in crate::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
-        (self.bytes() + others > rank.limit(quota)).then_some(id)
+        (self.bytes() + others > rank.limit(quota) && !self.awaits_archive(id)).then_some(id)
     }
 
     /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
@@ -183,4 +185,4 @@ const SPENT_BYTES: u64 = 112;
 
 /// The longest life of a spent key: twice the minute for which clients repeat a submission. With the whole `keep` time,
 /// the keys of an endless job would fill the cluster.
-const SPENT_KEEP: Duration = Duration::from_secs(120);
+pub(in crate::tasks) const SPENT_KEEP: Duration = Duration::from_secs(120);

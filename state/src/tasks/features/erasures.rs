@@ -36,8 +36,10 @@ impl Tasks {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let used = TaskId(1)..=self.records.last_id();
         let known: BTreeSet<TaskId> = tasks.iter().copied().filter(|id| used.contains(id)).collect();
+        self.remove_unpinned(known.clone());
         let (mut gone, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
-            self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
+            !self.is_archived(id)
+                && self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
         });
         let answer = Erased { kept, ..Erased::new(gone.len() as u64) };
         gone.retain(|id| !self.erased.set.contains(*id));

@@ -342,7 +342,7 @@ impl Tasks {
                 if task == TaskId(0) || task > self.records.last_id() {
                     return invalid(format!("no task can wait for {task}, because {task} does not exist"));
                 }
-                if !plan.any_end && !self.records.contains_key(&task) {
+                if !plan.any_end && self.known_stage(task).is_none() {
                     let why = "is no longer stored, so it is unknown if it was successful";
                     return invalid(format!("{task} {why}; wait for any end of it instead"));
                 }
@@ -372,13 +372,14 @@ impl Tasks {
         let conditions =
             Conditions { start: moment(plan.start), deadline: moment(plan.deadline), any_end: plan.any_end };
         // Tasks whose records have expired have ended.
-        let after: Vec<TaskId> = plan.after.iter().copied().filter(|task| self.records.contains_key(task)).collect();
+        let after: Vec<TaskId> = plan.after.iter().copied().filter(|task| self.known_stage(*task).is_some()).collect();
         if conditions.start.is_some() || conditions.deadline.is_some() || !after.is_empty() {
             self.add_plan(id, conditions, &after);
         }
         if self.version >= Version::V8 && !is_on(Bug::PinsNothing) {
             for task in after {
                 self.pin(id, task);
+                self.guarantee_archived(task, now);
             }
         }
     }
@@ -464,7 +465,7 @@ impl Tasks {
         let follower =
             others(&self.plans.followers, ended).next().expect("it has followers as long as it is in the set");
         let any_end = self.plans.conditions.get(&follower).is_some_and(|conditions| conditions.any_end);
-        if !any_end && self.stage(ended) != Some(TaskStage::Done) && !is_on(Bug::FailureReleases) {
+        if !any_end && self.known_stage(ended) != Some(TaskStage::Done) && !is_on(Bug::FailureReleases) {
             return self.give_up(follower, format!("{ended} ended without a result, and this task needs it"), step);
         }
         self.plans.remove_need(follower, ended);

@@ -2,9 +2,10 @@
 //!
 //! A record expires after its `keep` time. If its submitter has chosen none, a dead task only loses its once key then,
 //! and its record is **retained for replay** (D46). The stored flag for this is [`Options::is_lingering`]. Retained and
-//! acknowledged records are evicted when space is short.
+//! acknowledged records are evicted when space is short. Done and cancelled tasks may move to the `archive` instead.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
+use crate::tasks::archive::Pressure;
 use crate::tasks::{Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
@@ -13,7 +14,7 @@ use crate::{Options, TaskStage};
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
     /// tasks wait for the end of a task and have not been told of it.
-    pub(crate) fn expire_one(&mut self, time: ClusterTime) -> bool {
+    pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
         let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
         let Some(&(_, id)) = first else { return false };
         // Most tasks are done, and this spares them the unpacking of their records.
@@ -22,7 +23,7 @@ impl Tasks {
             self.retain_for_replay(id);
         } else {
             self.pin_replay(id);
-            self.remove(id, Removal::Expiry);
+            self.remove_expired(id, pressure);
         }
         true
     }
@@ -67,8 +68,10 @@ impl Tasks {
     fn may_retain_for_replay(&self, record: &Record) -> bool {
         let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
         let is_needed = awaits_replay || self.serves_dead_follower(record.id());
-        let is_standard = || record.spec().keep == STANDARD_KEEP && !record.options.unpack().has_chosen_keep;
-        self.version >= Version::V9 && is_needed && !record.options.is_retained_for_replay() && is_standard()
+        self.version >= Version::V9
+            && is_needed
+            && !record.options.is_retained_for_replay()
+            && record.has_default_keep()
     }
 
     fn retain_for_replay(&mut self, id: TaskId) {

@@ -37,6 +37,8 @@ pub(in crate::tasks) enum Removal {
     Expiry,
     /// Room is short.
     Room,
+    /// It moves to the archive before its time.
+    Archive,
     /// Its job is removed, or its member has a new task.
     Discard,
     /// An operator drops a dead task.
@@ -54,6 +56,7 @@ impl Removal {
         match self {
             Self::Expiry => &[Stopping, Closing, Job, Pin],
             Self::Room | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            Self::Archive => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, DeadFollower],
             Self::Discard => &[Pin, DeadFollower, ReplayMark],
             Self::Drop => &[Stopping, Closing, Job],
             Self::CleanUp => &[Stopping, Closing, Job, Pin, UntoldFollower, FailedUndo, ReplayMark],

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::EXEC;
-use crate::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, TASK_BYTES, cut};
+use crate::bounds::{DEAD_KEEP, MAX_HISTORY, MAX_LINE, MAX_PAST, MAX_TEXT, MIN_KEEP, STANDARD_KEEP, TASK_BYTES, cut};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::tasks::definition::policy::AttemptPolicy;
 use crate::tasks::features::runners::Runners;
@@ -193,19 +193,24 @@ impl Record {
         self.rehash(self.lines - self.history.len() as u64);
     }
 
-    /// Completes a record from a snapshot image: adds its input, if that was a separate record, and computes the
-    /// hashes of its parts. Returns false if the record is invalid.
-    pub(in crate::tasks) fn restore(&mut self, payload: Option<Bytes>) -> bool {
+    /// Completes a record from a snapshot image: adds its options and its input, if that was a separate record, and
+    /// computes the hashes of its parts. Returns `None` if the record is invalid.
+    pub(in crate::tasks) fn restored(
+        record: Arc<Self>,
+        options: PackedOptions,
+        payload: Option<Bytes>,
+    ) -> Option<Self> {
+        let mut record = Self { options, ..Arc::unwrap_or_clone(record) };
         if let Some(payload) = payload {
-            Arc::make_mut(&mut self.spec).payload = payload;
+            Arc::make_mut(&mut record.spec).payload = payload;
         }
-        let Some(first) = self.lines.checked_sub(self.history.len() as u64) else { return false };
-        self.rehash(first);
-        self.digest = 0;
-        (self.state.is_final() || !self.options.is_retained_for_replay())
-            && self.history.len() <= MAX_HISTORY
-            && self.past.len() <= MAX_PAST
-            && self.options.check().is_ok()
+        record.rehash(record.lines.checked_sub(record.history.len() as u64)?);
+        record.digest = 0;
+        let is_sound = (record.state.is_final() || !record.options.is_retained_for_replay())
+            && record.history.len() <= MAX_HISTORY
+            && record.past.len() <= MAX_PAST
+            && record.options.check().is_ok();
+        is_sound.then_some(record)
     }
 
     /// Returns the record for a snapshot image. The input is separate if the record would be too large for a message.
@@ -290,17 +295,28 @@ impl Record {
         &self.state
     }
 
-    /// Returns the time at which the record expires, if the task has ended.
-    pub(in crate::tasks) fn end(&self) -> Option<ClusterTime> {
+    /// Returns the time at which the task ended, if it has.
+    pub(in crate::tasks) fn ended(&self) -> Option<ClusterTime> {
         match self.state {
             TaskState::Pending { .. } | TaskState::Assigned { .. } => None,
             TaskState::Done { at, .. }
             | TaskState::Failed { at, .. }
             | TaskState::Cancelled { at, .. }
-            | TaskState::Lost { at } => {
-                Some(at + if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) })
-            }
+            | TaskState::Lost { at } => Some(at),
         }
+    }
+
+    /// Returns the time at which the record expires, if the task has ended.
+    pub(in crate::tasks) fn end(&self) -> Option<ClusterTime> {
+        Some(
+            self.ended()?
+                + if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) },
+        )
+    }
+
+    /// Returns true unless its submitter has chosen a `keep` time.
+    pub(in crate::tasks) fn has_default_keep(&self) -> bool {
+        self.spec.keep == STANDARD_KEEP && (self.options.is_empty() || !self.options.unpack().has_chosen_keep)
     }
 
     /// Returns the number and the fate of the attempt with this fence, if it is still stored.

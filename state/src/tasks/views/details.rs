@@ -84,6 +84,10 @@ numbered! {
         38, V9 => pub has_children: bool,
         /// True if it has not ended, and is a hook, an undo task or a descendant of one. Only with the same parts.
         39, V9 => pub is_cleanup: bool,
+        /// True if it was read from the archive.
+        40, V10 => pub is_archived: bool,
+        /// True if only the archive retains it, after its `keep` time. Its output files and logs are not retained.
+        41, V10 => pub is_past_keep: bool,
     }
 }
 

@@ -185,7 +185,7 @@ export const optional = (answer) => answer.catch((error) => {
 export class Cached {
   /** @type {{key: string, answer: Promise<T>, until: number} | null} */
   #entry = null;
-  /** @type {T | undefined} */
+  /** @type {{key: string, answer: T} | undefined} */
   #last;
 
   /**
@@ -216,11 +216,14 @@ export class Cached {
     return this.#entry.answer;
   }
 
-  /** Reads in the same way, but returns the previous answer, if any, during a slow load. @param {() => Promise<T>} load */
-  async latest(load) {
-    const fresh = this.read("", load).then((answer) => { this.#last = answer; });
+  /**
+   * Reads in the same way, but returns the previous answer for this key, if any, during a slow load.
+   * @param {() => Promise<T>} load
+   */
+  async latest(load, key = "") {
+    const fresh = this.read(key, load).then((answer) => { this.#last = { key, answer }; });
     await waitAtMost(GRACE, fresh);
-    return this.#last;
+    return this.#last?.key === key ? this.#last.answer : undefined;
   }
 }
 

@@ -1,13 +1,13 @@
-// The state of the cluster: its problems first, then its numbers, its failed jobs, its activity and its nodes.
+// The state of the cluster: its problems first, then its numbers, failed jobs, activity, storage and nodes.
 //
 // The view needs no quorum. It says that all is well only if the node has completed every check.
 
 import { activity, rate } from "./activity.js";
 import { Cached, enc, optional, read } from "./api.js";
-import { address, h, prose, remark, section, table, tooOld, warning } from "./dom.js";
+import { address, facts, h, prose, remark, section, table, tooOld, warning } from "./dom.js";
 import { failedJobs, failedTasks } from "./failures.js";
 import { nodeRows, select } from "./fleet.js";
-import { badge, counted, number, span } from "./words.js";
+import { badge, counted, number, size, span } from "./words.js";
 
 /**
  * @typedef {{code: string, severity: string, subject: string, message: string, hint: string, task?: string}} Problem
@@ -43,9 +43,29 @@ export async function overview(context) {
     // The place stays when a job fails, so the form below keeps what a user has typed.
     h("div", {}, jobs),
     activity(history, terms, query),
+    storage(status),
     nodes(context),
   ];
 }
+
+/** A node of an older release reports neither memory nor an archive. @param {any} status */
+function storage({ memory, archive }) {
+  if (!memory) return null;
+  const { taken_bytes: taken, quota_bytes: quota } = memory;
+  const isUsed = archive?.is_on || archive?.tasks > 0;
+  return h("section", { id: "storage" }, h("h2", {}, "Storage on each voter"), facts([
+    ["Memory", `${size(taken)} of ${size(quota)} (${Math.floor(100 * taken / quota)} % of the quota)`],
+    ["Archive", isUsed ? `${counted(archive.tasks, "task")}, ${size(archive.disk_bytes)} on disk`
+      : archive && "off: finished tasks stay in memory"],
+    ["Result retention", isUsed && retention(archive)],
+  ]));
+}
+
+/** @param {{retention_ms: number, trimmed_to_ms: number | null, retained_max_bytes: number}} archive */
+const retention = ({ retention_ms: wanted, trimmed_to_ms: reach, retained_max_bytes: limit }) => [
+  wanted ? span(wanted) : "off",
+  reach !== null && h("span", { class: "odd" }, ` ⚠ trimmed to ${span(reach)} by the size limit of ${size(limit)}`),
+];
 
 /** @param {import("./app.js").Context} context */
 function nodes(context) {

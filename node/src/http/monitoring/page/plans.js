@@ -1,9 +1,10 @@
 // Schedules, kinds of task, and limits.
 
 import { change, enc, fitsPath, may, optional, read } from "./api.js";
-import { back, button, facts, h, namedLink, remark, section, table, taskLink } from "./dom.js";
+import { address, back, button, facts, h, namedLink, remark, section, table, taskLink } from "./dom.js";
 import { lastRuns } from "./history.js";
 import { askedAmounts } from "./task.js";
+import { throughput } from "./throughput.js";
 import { badge, command, hookOf, moment, number, span } from "./words.js";
 
 /** @type {import("./app.js").View} */
@@ -79,8 +80,9 @@ function skipped({ skipped: all, skipped_by: reasons = {} }) {
 }
 
 /** @type {import("./app.js").View} */
-export async function kinds({ act }) {
-  const [{ kinds: all }, { limits }] = await Promise.all([read("/v1/kinds?limit=500"), read("/v1/limits?limit=500")]);
+export async function kinds({ query, act }) {
+  const [{ kinds: all }, { limits }, finished] =
+    await Promise.all([read("/v1/kinds?limit=500"), read("/v1/limits?limit=500"), throughput(query)]);
   const rows = all.map((/** @type {any} */ kind) => {
     const verb = (/** @type {string} */ name, /** @type {string} */ text, /** @type {string} */ done) =>
       button(text, () => act(`${kind.kind} ${done}`, () => change("POST", `/v1/kinds/${enc(kind.kind)}/${name}`)),
@@ -90,13 +92,17 @@ export async function kinds({ act }) {
     return [
       h("a", { href: `#/tasks?kind=${enc(kind.kind)}` }, kind.kind),
       badge(kind.state), number(kind.pending), number(kind.assigned),
-      kind.nodes || h("span", { class: "bad" }, "✕ none"), may("operator") ? action() : "–",
+      kind.nodes || h("span", { class: "bad" }, "✕ none"),
+      h("a", { href: address("kinds", { kind: kind.kind }), "aria-label": `Throughput of ${kind.kind}` }, "show"),
+      may("operator") ? action() : "–",
     ];
   });
   return [
     h("h1", {}, "Task types and limits"),
     section("Task types",
-      table(["Task type", "State", "Waiting", "Running", "Nodes", "Action"], rows, "No node runs tasks.")),
+      table(["Task type", "State", "Waiting", "Running", "Nodes", "Throughput", "Action"], rows,
+        "No node runs tasks.")),
+    finished,
     section("Limits",
       table(["Name", "Concurrency", "Starts", "Running", "Waiting"], limits.map(limited), "There are no limits.")),
   ];

@@ -53,6 +53,12 @@ export function span(ms) {
   return `${Math.round(seconds / 86400)} days`;
 }
 
+/** Returns a size with its unit, such as "1.5 GiB". @param {number} bytes */
+export function size(bytes) {
+  const power = [1, 2, 3, 4].findLast((each) => bytes >= 1024 ** each);
+  return power ? `${(bytes / 1024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB` : `${bytes} B`;
+}
+
 const DATE = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "long" });
 
 /** Returns a date in the form and the time zone of the user, with the name of that zone. @param {string} text */

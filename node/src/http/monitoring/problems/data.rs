@@ -7,6 +7,7 @@ use protocol::state::{Capacity, PrefixQuota, Query, Resource};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
+use super::archive;
 use super::report::{Report, critical_if, warning};
 use crate::http::cluster::quota::for_role;
 
@@ -30,8 +31,9 @@ pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> 
     let steps_bytes = all.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
     let tight = all.iter().filter(|capacity| severity(capacity).is_some());
     tight.filter(is_news).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
-    client.prefix_quotas().await?.iter().filter_map(problem_of_prefix).for_each(|problem| report.add(problem));
-    Ok(())
+    let (prefixes, stall) = tokio::join!(client.prefix_quotas(), archive::stall(client, &all, report));
+    prefixes?.iter().filter_map(problem_of_prefix).for_each(|problem| report.add(problem));
+    stall
 }
 
 fn severity(capacity: &Capacity) -> Option<Severity> {

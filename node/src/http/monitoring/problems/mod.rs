@@ -9,6 +9,7 @@
 //! * A check that fails, takes too long, or sees only a part is named in the answer. It never counts as passed.
 
 mod actors;
+mod archive;
 mod data;
 mod failing;
 mod fleet;

@@ -9,8 +9,9 @@ use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::erasure::Erased;
 use protocol::state::Operation;
-use sdk::client::ClientInternals as _;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
+use sdk::tasks::archived;
 use security::audit;
 
 use crate::http::HttpState;
@@ -23,8 +24,7 @@ pub(super) async fn erase(state: HttpState, headers: HeaderMap, (): (), body: Bo
     let EraseTasks { tasks, wait_ms, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
     let ids = tasks.iter().map(|id| task_id(id)).collect::<Result<Vec<_>, _>>()?;
-    let written = state.answer(state.client(&headers).write(Operation::Erase(ids))).await?;
-    let Erased { count, kept, .. } = Erased::try_from(written).map_err(Error::from)?;
+    let Erased { count, kept, .. } = state.answer(Box::pin(erase_with_children(&state.client(&headers), ids))).await?;
     if count > 0 {
         audit::record(&audit::Event::TasksErased { named: tasks, count, by: admission::client_name() });
     }
@@ -36,6 +36,19 @@ pub(super) async fn erase(state: HttpState, headers: HeaderMap, (): (), body: Bo
         answer.unreached = unreached.into_iter().map(|(node, reason)| UnreachedNode::new(node, reason)).collect();
     }
     Ok(answer)
+}
+
+/// Erases tasks. The records of children go with that of their parent, which the cluster cannot do alone in the archive.
+async fn erase_with_children(client: &Client, tasks: Vec<TaskId>) -> Result<Erased, Error> {
+    let mut families = Vec::new();
+    if archived::exist(client).await? {
+        families = archived::families(client, &tasks, |task| task.has_children).await?;
+    }
+    let erased = Erased::try_from(client.write(Operation::Erase(tasks)).await?)?;
+    for family in families.iter().filter(|family| !erased.kept.contains(&family.root)) {
+        archived::remove(client, &family.descendants).await?;
+    }
+    Ok(erased)
 }
 
 const REMAINS: [&str; 5] = [

@@ -18,7 +18,7 @@ use api::types::{
     ResumeTask, ResumedTask, RetryStep, SkipStep, Step, Steps, StepsQuery, StoreStep,
 };
 use axum::http::HeaderMap;
-use protocol::state::{Calendar, Operation, Query, StepAction, StepPage, StepQuery, StepRecord};
+use protocol::state::{Calendar, Query, StepAction, StepPage, StepQuery, StepRecord};
 use protocol::{Fence, TaskId};
 use sdk::client::ClientInternals as _;
 use sdk::error::Error;
@@ -186,12 +186,11 @@ async fn change(
     action: StepAction,
 ) -> Result<StepRecord, Diagnostic> {
     let (task, client) = (task_id(&id)?, state.client(headers));
-    let written = client.write(Operation::Step { task, name, action }).await;
+    let written = sdk::steps::change_step(&client, task, &name, action).await;
     if let Some(why) = written.as_ref().err().and_then(|error| reworded(task, error)) {
         return Err(why);
     }
-    let answer = state.answer(std::future::ready(written)).await.map_err(|why| about(task, why))?;
-    Ok(StepRecord::try_from(answer).map_err(Error::from)?)
+    state.answer(std::future::ready(written)).await.map_err(|why| about(task, why))
 }
 
 /// Returns the answer for a refusal whose usual words are about a right, or about a job that a client can change.

@@ -1,5 +1,6 @@
 //! Tests of the routes that sum up the cluster for its page and its command line.
 
+mod archive;
 mod folders;
 pub(super) mod metric_labels;
 mod problems;

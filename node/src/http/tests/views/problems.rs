@@ -137,6 +137,24 @@ async fn the_reasons_of_the_master_are_problems_unless_the_task_waits_for_its_tu
 }
 
 #[tokio::test]
+async fn a_stalled_archive_is_a_warning_until_the_quota_is_full() {
+    let (fixture, client) = small().await;
+    assert!(alarms(&fixture).await.is_empty());
+    let mut archive = fixture.toy.archive_stats();
+    archive.stalled_for = Some(Duration::from_millis(75_300));
+    *fixture.toy.archive.lock().unwrap() = Some(archive);
+    assert_eq!(alarms(&fixture).await, ["warning archive-stalled"]);
+    assert!(problems(&fixture).await[1].contains("for 1m15s, so they stay in memory"));
+
+    client.set_quota(128 << 20).await.unwrap();
+    for key in 0..65 {
+        client.kv().put(key.to_string(), vec![0; 1 << 20]).await.unwrap();
+    }
+    client.set_quota(64 << 20).await.unwrap();
+    assert_eq!(alarms(&fixture).await[0], "critical archive-stalled");
+}
+
+#[tokio::test]
 async fn checks_that_an_older_cluster_cannot_answer_are_named() {
     let answer = fixture().get("/v1/problems").await;
     assert_eq!(rows(&answer["problems"], &["code", "subject"]), ["voter-down n3"]);

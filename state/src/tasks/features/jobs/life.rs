@@ -7,6 +7,7 @@ use super::records::{Chore, Phase};
 use super::{JobStop, Jobs, PORTION};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
+use crate::tasks::archive::Pressure;
 use crate::types::{ClusterTime, JobId, TaskId};
 use crate::{ClusterChange, FailureNotice, Step};
 
@@ -21,7 +22,7 @@ impl Tasks {
     }
 
     /// Does a portion of the chores that are due at `time`.
-    pub(crate) fn tend_jobs(&mut self, time: ClusterTime, step: &mut Step<'_>) {
+    pub(crate) fn tend_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
         for left in (1..=PORTION).rev() {
@@ -43,7 +44,9 @@ impl Tasks {
                 Chore::Prioritize => return self.prioritize(id, left, step),
                 Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
                 Chore::Expire => self.jobs.begin_removal(id),
-                Chore::Remove if status.counts.total() > 0 => self.discard_member((id, status.counts.total())),
+                Chore::Remove if status.counts.total() > 0 => {
+                    self.discard_member((id, status.counts.total()), pressure)
+                }
                 Chore::Remove => self.jobs.remove(id),
             }
         }

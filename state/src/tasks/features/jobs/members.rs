@@ -7,7 +7,8 @@ use super::{JobCounts, JobMembership, Jobs};
 use crate::bounds::{MAX_FORGOTTEN, MAX_LINE, QUOTAS, check_size};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
-use crate::tasks::{Record, Removal, Tasks};
+use crate::tasks::archive::Pressure;
+use crate::tasks::{Record, Tasks};
 use crate::types::{JobId, TaskId};
 use crate::{Refused, TaskStage};
 
@@ -84,9 +85,9 @@ impl Tasks {
     }
 
     /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
-    pub(super) fn discard_member(&mut self, key: MemberKey) {
+    pub(super) fn discard_member(&mut self, key: MemberKey, pressure: Pressure) {
         let task = self.jobs.remove_member(key).task;
-        if self.remove(task, Removal::Discard).is_none() {
+        if !self.remove_member(task, self.jobs.owner(key.0), pressure) {
             self.settle(task);
         }
     }

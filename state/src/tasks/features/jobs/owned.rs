@@ -68,6 +68,11 @@ impl Jobs {
         self.owner(self.of(task)?)
     }
 
+    /// Returns the present tasks of the members of a job.
+    pub(in crate::tasks) fn tasks_of(&self, id: JobId) -> impl Iterator<Item = TaskId> {
+        self.members.range((id, 0)..=(id, u64::MAX)).map(|(_, member)| member.task)
+    }
+
     pub(in crate::tasks) fn counts(&self, id: JobId) -> Option<JobCounts> {
         self.statuses.get(&id).map(|status| status.counts)
     }

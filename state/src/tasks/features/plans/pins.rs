@@ -7,6 +7,8 @@
 //!
 //! * A pinned record neither expires nor gives way. Only an operator can remove it, and only if its task is dead (D30).
 
+use std::ops::RangeInclusive;
+
 use imbl::OrdSet;
 
 use super::others;
@@ -36,6 +38,11 @@ impl Pins {
 
     pub(in crate::tasks) fn first_follower(&self, task: TaskId) -> Option<TaskId> {
         others(&self.by_task, task).next()
+    }
+
+    /// Returns the pinned tasks among these ids, each once for every follower.
+    pub(in crate::tasks) fn pinned_among(&self, ids: RangeInclusive<TaskId>) -> impl Iterator<Item = TaskId> {
+        self.by_task.range((*ids.start(), TaskId(0))..=(*ids.end(), TaskId(u64::MAX))).map(|(task, _)| *task)
     }
 
     pub(in crate::tasks) fn is_empty(&self) -> bool {

@@ -1,11 +1,12 @@
 //! Answers to queries about steps, and about the tasks that pause.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::bounds::MAX_INLINE_CHILD;
-use super::records::{Standing, StoredStep};
+use super::records::{Standing, StoredStep, WorkflowItem};
 use super::{StepOutcome, StepPause, StepQuery, StepRecord};
 use crate::bounds::{MAX_PAGE, Quota, fitting_page};
 use crate::tasks::Tasks;
@@ -68,7 +69,7 @@ impl Tasks {
     pub(super) fn view_of_step(&self, stored: &StoredStep, with_value: bool) -> StepRecord {
         let mut record = StepRecord {
             until: stored.until.and_then(|until| self.plans.cluster_time(until)),
-            counts: stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job)),
+            counts: stored.record.counts.or_else(|| self.jobs.counts(stored.record.children.as_ref()?.job)),
             is_resting: stored.is_resting(),
             ..stored.record.clone()
         };
@@ -84,6 +85,22 @@ impl Tasks {
             }
         }
         record
+    }
+
+    /// Returns the steps of a finished task for the archive. They have the counts of their children, whose jobs go.
+    pub(in crate::tasks) fn final_steps(&self, task: TaskId) -> impl Iterator<Item = WorkflowItem> {
+        self.workflows.steps_after(task, "").map(move |stored| {
+            let counts = stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job));
+            let record = StepRecord { counts, ..stored.record.clone() };
+            WorkflowItem::Step(task, Arc::new(StoredStep { record, until: stored.until }))
+        })
+    }
+
+    /// Puts a step from the archive into a copy of the tasks.
+    pub(in crate::tasks) fn load_step(&mut self, item: WorkflowItem) {
+        if let WorkflowItem::Step(task, step) = item {
+            self.workflows.put(task, Arc::unwrap_or_clone(step));
+        }
     }
 
     /// Adds the facts about the steps of a task.

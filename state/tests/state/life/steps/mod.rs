@@ -1,5 +1,6 @@
 //! Tests of the steps of tasks (W1 to W22). Golden scripts show the rules, and these tests have their edges.
 
+mod archive;
 mod child_keys;
 mod crowds;
 mod ends;

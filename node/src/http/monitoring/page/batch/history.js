@@ -109,7 +109,7 @@ const failure = ({ message, error }) =>
   [message && h("div", {}, plain(message)), error && block("End of the error", plain(error), "tail")];
 
 /** @param {Gap} gap */
-const inWords = ({ from, until, text }) =>
+export const inWords = ({ from, until, text }) =>
   `Tasks may be missing${from ? ` from ${date(from)}` : ""}${until ? ` until ${date(until)}` : ""}: ${text}.`;
 
 /** @param {Listing} found */

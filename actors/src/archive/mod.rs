@@ -1,0 +1,192 @@
+//! The thread that keeps this node's files of the [archive](protocol::archive).
+//!
+//! # Invariants
+//!
+//! * The replica never waits for the thread, and no error of these files stops the node.
+//! * The work that waits is bounded. Clients and other keepers repeat what is dropped.
+
+mod directory;
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use protocol::archive::{ArchiveSettings, Health, Keeper, Work};
+use protocol::effects::Effects;
+use tokio::sync::oneshot;
+
+pub(crate) use self::directory::{Directory, is_archive_file};
+use crate::fatal::Fatal;
+use crate::outbound::Outbound;
+
+/// The way to the thread. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct ArchiveHandle(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    inbox: Mutex<Inbox>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct Inbox {
+    work: Vec<Work>,
+    /// The callers that wait until no file has a removed task.
+    erasers: Vec<oneshot::Sender<Result<(), String>>>,
+    /// True if the thread lacks files, or has not compared them with the newest catalog yet.
+    is_behind: bool,
+    is_closed: bool,
+}
+
+/// The thread. It ends soon after this value.
+pub(crate) struct ArchiveThread {
+    pub(crate) handle: ArchiveHandle,
+    has_ended: oneshot::Receiver<()>,
+}
+
+impl ArchiveThread {
+    /// Starts the thread. The caller has locked the data directory, if there is one.
+    pub(crate) fn start(
+        data: Option<&Path>,
+        settings: ArchiveSettings,
+        outbound: Outbound,
+        fatal: Fatal,
+    ) -> io::Result<Self> {
+        let (handle, (end, has_ended)) = (ArchiveHandle::default(), oneshot::channel());
+        let (directory, inbox) = (data.map(Directory::new), handle.clone());
+        std::thread::Builder::new().name("tenure-archive".into()).spawn(move || {
+            fatal.catch("the keeper of the archive", || {
+                inbox.serve(Keeper::new(outbound.node(), settings, directory), &outbound);
+            });
+            drop(end);
+        })?;
+        Ok(Self { handle, has_ended })
+    }
+
+    /// Waits until the thread has stopped using the data directory.
+    pub(crate) async fn finish(mut self) {
+        self.handle.close();
+        // The thread drops the sender.
+        let _ = (&mut self.has_ended).await;
+    }
+}
+
+impl Drop for ArchiveThread {
+    fn drop(&mut self) {
+        self.handle.close();
+    }
+}
+
+impl ArchiveHandle {
+    /// Waits until the files no longer have the tasks that this node's state has erased.
+    ///
+    /// # Errors
+    ///
+    /// The reason why a file cannot be changed.
+    pub async fn await_erasures(&self) -> Result<(), String> {
+        let (reply, outcome) = oneshot::channel();
+        self.inbox().erasers.push(reply);
+        self.0.has_work.notify_one();
+        outcome.await.unwrap_or_else(|_| Err("the node is stopping".into()))
+    }
+
+    /// Returns true if this node has all files of the archive that it can get and store.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        !self.inbox().is_behind
+    }
+
+    /// Passes work on to the thread. Reads that find no room are refused.
+    pub(crate) fn push(&self, work: Vec<Work>, outbound: &Outbound) {
+        if work.is_empty() {
+            return;
+        }
+        let (mut inbox, mut effects) = (self.inbox(), Effects::new());
+        for item in work {
+            match item {
+                Work::Follow(_) => {
+                    inbox.work.retain(|earlier| !matches!(earlier, Work::Follow(_)));
+                    inbox.work.push(item);
+                    inbox.is_behind = true;
+                }
+                _ if inbox.work.len() < WAITING_MAX => inbox.work.push(item),
+                Work::Read(question) => question.refuse(&mut effects),
+                Work::Message(..) => {}
+            }
+        }
+        drop(inbox);
+        self.0.has_work.notify_one();
+        send(&mut effects, outbound);
+    }
+
+    fn serve(&self, mut keeper: Keeper<Directory>, outbound: &Outbound) {
+        let (mut effects, mut shown, mut erasers) = (Effects::new(), Health::default(), Vec::new());
+        show(&shown, &shown);
+        loop {
+            let wait = outbound.clock().until(keeper.next_deadline()).min(WAIT_MAX);
+            let is_idle = |inbox: &mut Inbox| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
+            let waited = self.0.has_work.wait_timeout_while(self.inbox(), wait, is_idle);
+            let (mut inbox, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            if inbox.is_closed {
+                return inbox.erasers.clear();
+            }
+            let work = std::mem::take(&mut inbox.work);
+            erasers.append(&mut inbox.erasers);
+            drop(inbox);
+            keeper.step(outbound.clock().now(), work, &mut effects);
+            send(&mut effects, outbound);
+            let mut inbox = self.inbox();
+            let has_news = inbox.work.iter().any(|work| matches!(work, Work::Follow(_)));
+            inbox.is_behind = has_news || keeper.is_catching_up(outbound.clock().now());
+            drop(inbox);
+            let health = keeper.health();
+            if *health != shown {
+                show(&shown, health);
+                shown = health.clone();
+            }
+            if !health.has_removed_tasks || health.failure.is_some() {
+                let outcome = health.failure.clone().filter(|_| health.has_removed_tasks).map_or(Ok(()), Err);
+                erasers.drain(..).for_each(|reply| drop(reply.send(outcome.clone())));
+            }
+        }
+    }
+
+    fn close(&self) {
+        self.inbox().is_closed = true;
+        self.0.has_work.notify_one();
+    }
+
+    fn inbox(&self) -> MutexGuard<'_, Inbox> {
+        self.0.inbox.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn send(effects: &mut Effects, outbound: &Outbound) {
+    effects.send.drain(..).for_each(|outgoing| outbound.send(outgoing.to, outgoing.body));
+}
+
+/// Shows the condition of the files in the metrics, and its changes in the log.
+fn show(before: &Health, health: &Health) {
+    metrics::gauge!("tenure_archive_failing").set(if health.failure.is_some() { 1.0 } else { 0.0 });
+    metrics::gauge!("tenure_archive_missing_files").set(health.missing as f64);
+    metrics::gauge!("tenure_archive_lost_files").set(health.lost as f64);
+    match (&before.failure, &health.failure) {
+        (None, Some(why)) => tracing::warn!("this node cannot keep its copy of the archive: {why}"),
+        (Some(_), None) => tracing::info!("this node keeps its copy of the archive again"),
+        _ => {}
+    }
+    if health.lost > before.lost {
+        tracing::error!(
+            files = health.lost,
+            "files of the archive are damaged or missing on every voter: results are lost"
+        );
+    }
+}
+
+/// The number of reads and messages that may wait for the thread.
+const WAITING_MAX: usize = 1_024;
+
+/// The longest sleep. It only keeps the sum of times small.
+const WAIT_MAX: Duration = Duration::from_secs(3600);

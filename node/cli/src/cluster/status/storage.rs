@@ -1,0 +1,59 @@
+//! The lines of `tenure status` about memory and the archive.
+
+use api::types::{ArchiveStatus, MemoryStatus};
+
+use crate::cluster::quota;
+use crate::shell::times;
+
+pub(super) fn memory(memory: &MemoryStatus) -> String {
+    let percent = memory.taken_bytes.saturating_mul(100).checked_div(memory.quota_bytes).unwrap_or(100);
+    format!("{} of {}  ({percent} % of the quota)", size(memory.taken_bytes), size(memory.quota_bytes))
+}
+
+pub(super) fn archive(archive: &ArchiveStatus) -> String {
+    if !archive.is_on && archive.tasks == 0 {
+        return "off  (finished tasks stay in memory)".to_owned();
+    }
+    let noun = if archive.tasks == 1 { "task" } else { "tasks" };
+    let retention = if archive.retention_ms == 0 { "off".to_owned() } else { times::exact(archive.retention_ms) };
+    let mut line = format!("{} {noun}  {} on disk  retention {retention}", archive.tasks, size(archive.disk_bytes));
+    if let Some(ms) = archive.trimmed_to_ms {
+        let limit = size(archive.retained_max_bytes);
+        line.push_str(&format!("  (trimmed to {} by the size limit of {limit})", times::rounded(ms)));
+    }
+    line
+}
+
+fn size(bytes: u64) -> String {
+    if bytes < GIB { quota::size(bytes) } else { format!("{:.1} GiB", bytes as f64 / GIB as f64) }
+}
+
+const GIB: u64 = 1 << 30;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_shown_as_a_part_of_the_quota() {
+        let used = MemoryStatus { taken_bytes: 64 << 20, quota_bytes: 512 << 20 };
+        assert_eq!(memory(&used), "64.0 MiB of 512.0 MiB  (12 % of the quota)");
+    }
+
+    #[test]
+    fn the_archive_shows_how_far_back_it_reaches() {
+        assert_eq!(archive(&ArchiveStatus::default()), "off  (finished tasks stay in memory)");
+        let whole = ArchiveStatus {
+            is_on: true,
+            tasks: 5000,
+            disk_bytes: 3 * GIB / 2,
+            retained_max_bytes: GIB,
+            retention_ms: 168 * times::HOUR_MS,
+            ..ArchiveStatus::default()
+        };
+        let line = archive(&whole);
+        assert_eq!(line, "5000 tasks  1.5 GiB on disk  retention 7d");
+        let trimmed = ArchiveStatus { trimmed_to_ms: Some(52 * times::HOUR_MS + 1), ..whole };
+        assert_eq!(archive(&trimmed), format!("{line}  (trimmed to 2d4h by the size limit of 1.0 GiB)"));
+    }
+}

@@ -1,0 +1,80 @@
+//! The removal of archived tasks. The cluster's state does not know their kinds or their children, so the client looks
+//! them up and names them.
+
+use std::time::Duration;
+
+use protocol::TaskId;
+use protocol::archive::ArchiveStats;
+use protocol::state::bounds::MAX_FORGOTTEN;
+use protocol::state::{Operation, Query, TaskDetails, TaskPart, TaskRange, TaskSearch};
+
+use super::details;
+use super::search::find_by_origin;
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+
+/// An archived task, and the tasks that go with it.
+pub struct Family {
+    /// The task.
+    pub root: TaskId,
+    /// Its children, and theirs.
+    pub descendants: Vec<TaskId>,
+}
+
+/// Returns true if the cluster has archived tasks.
+pub async fn exist(client: &Client) -> Result<bool, Error> {
+    Ok(client.read_if_known::<ArchiveStats>(Query::Archive).await?.is_some_and(|archive| archive.tasks > 0))
+}
+
+/// Returns the families of those of these tasks that are archived and meet the condition.
+pub async fn families(
+    client: &Client,
+    tasks: &[TaskId],
+    is_meant: fn(&TaskDetails) -> bool,
+) -> Result<Vec<Family>, Error> {
+    let mut families = Vec::new();
+    for task in details::all(client, tasks, TaskPart::Row).await?.into_iter().flatten() {
+        if task.is_archived && is_meant(&task) {
+            let descendants = if task.has_children { descendants(client, task.task).await? } else { Vec::new() };
+            families.push(Family { root: task.task, descendants });
+        }
+    }
+    Ok(families)
+}
+
+async fn descendants(client: &Client, root: TaskId) -> Result<Vec<TaskId>, Error> {
+    let (mut all, mut parents) = (Vec::new(), vec![root]);
+    while let Some(parent) = parents.pop() {
+        let mut search = TaskSearch::default();
+        search.parent = Some(parent);
+        let found = find_by_origin(client, &search, TaskRange::After(parent), u32::MAX, Duration::MAX).await?;
+        let children: Vec<TaskId> = found.tasks.iter().map(|child| child.id).collect();
+        let rows = details::all(client, &children, TaskPart::Row).await?.into_iter().flatten();
+        parents.extend(rows.filter(|child| child.has_children).map(|child| child.task));
+        all.extend(children);
+    }
+    Ok(all)
+}
+
+/// Removes those of these tasks that are archived, and returns their number.
+pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
+    let mut count = 0;
+    for part in tasks.chunks(MAX_FORGOTTEN) {
+        count += u64::try_from(client.write(Operation::RemoveArchived(part.to_vec())).await?)?;
+    }
+    Ok(count)
+}
+
+/// Removes those of these tasks that are archived and are no children, with their descendants. Returns their number.
+pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
+    let (mut count, mut single) = (0, Vec::new());
+    for Family { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
+        if descendants.is_empty() {
+            single.push(root);
+        } else if remove(client, &[root]).await? > 0 {
+            count += 1;
+            remove(client, &descendants).await?;
+        }
+    }
+    Ok(count + remove(client, &single).await?)
+}

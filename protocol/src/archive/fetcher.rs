@@ -1,0 +1,162 @@
+//! Fetching a missing file from the other nodes with the log: one file, and one part of it, at a time.
+//!
+//! # Invariants
+//!
+//! * A guaranteed file counts as lost only after every other voter has said that it lacks the file.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::file::Assembly;
+use super::{FileName, FilePart, Holders, Message};
+use crate::effects::Effects;
+use crate::types::{Nanos, NodeId};
+
+/// The running fetch, and the ones that have failed.
+#[derive(Debug, Default)]
+pub(super) struct Fetcher {
+    running: Option<Fetch>,
+    /// By the numbers of their bundles.
+    failures: BTreeMap<u64, Failure>,
+    /// The nodes that have not answered the last time. They are asked last.
+    silent: Vec<NodeId>,
+}
+
+#[derive(Debug)]
+struct Fetch {
+    file: FileName,
+    /// The nodes that are left to ask, the present one last. Each has true if the file may be needed from it.
+    nodes: Vec<(NodeId, bool)>,
+    assembly: Assembly,
+    deadline: Nanos,
+    /// False if a node that may have the only copy has not answered.
+    is_conclusive: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    retry_at: Nanos,
+    /// The time since which no node has had the file.
+    lost_since: Option<Nanos>,
+}
+
+impl Fetcher {
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_none()
+    }
+
+    /// Returns the time since which no node has had this file.
+    pub(super) fn lost_since(&self, file: FileName) -> Option<Nanos> {
+        self.failures.get(&file.bundle)?.lost_since
+    }
+
+    /// Returns the time from which on this file may be fetched.
+    pub(super) fn retry_at(&self, file: FileName) -> Nanos {
+        self.failures.get(&file.bundle).map_or(Nanos(0), |failure| failure.retry_at)
+    }
+
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.running.as_ref().map_or(Nanos::NEVER, |fetch| fetch.deadline)
+    }
+
+    /// Forgets the failures of files that are no longer wanted.
+    pub(super) fn retain(&mut self, is_wanted: impl Fn(u64) -> bool) {
+        self.failures.retain(|bundle, _| is_wanted(*bundle));
+    }
+
+    pub(super) fn start(
+        &mut self,
+        now: Nanos,
+        (file, is_guaranteed): (FileName, bool),
+        (me, holders): (NodeId, &Holders),
+        effects: &mut Effects,
+    ) {
+        let all = holders.learners.iter().chain(&holders.voters).filter(|node| **node != me);
+        let (mut nodes, answering): (Vec<_>, Vec<_>) = all
+            .map(|node| (*node, is_guaranteed && holders.voters.contains(node)))
+            .partition(|(node, _)| self.silent.contains(node));
+        nodes.extend(answering);
+        self.running = Some(Fetch { file, nodes, assembly: Assembly::default(), deadline: now, is_conclusive: true });
+        self.ask(now, effects);
+    }
+
+    /// Gives up a node that has not answered in time.
+    pub(super) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
+        let Some(fetch) = self.running.as_mut().filter(|fetch| now >= fetch.deadline) else { return };
+        if let Some(&(node, is_needed)) = fetch.nodes.last() {
+            fetch.is_conclusive &= !is_needed;
+            self.silent.retain(|other| *other != node);
+            self.silent.insert(0, node);
+            self.silent.truncate(SILENT_MAX);
+        }
+        self.ask_next(now, effects);
+    }
+
+    /// Handles a part, and returns the file when it is whole.
+    pub(super) fn on_part(
+        &mut self,
+        now: Nanos,
+        from: NodeId,
+        part: &FilePart,
+        effects: &mut Effects,
+    ) -> Option<Bytes> {
+        let fetch = self.answered_by(from, part.name).filter(|fetch| part.offset == fetch.assembly.offset())?;
+        match fetch.assembly.add(part) {
+            Ok(None) => self.ask(now, effects),
+            Ok(Some(content)) => {
+                self.running = None;
+                self.failures.remove(&part.name.bundle);
+                return Some(content);
+            }
+            Err(_) => self.ask_next(now, effects),
+        }
+        None
+    }
+
+    pub(super) fn on_lack(&mut self, now: Nanos, from: NodeId, file: FileName, effects: &mut Effects) {
+        if self.answered_by(from, file).is_some() {
+            self.ask_next(now, effects);
+        }
+    }
+
+    fn answered_by(&mut self, from: NodeId, file: FileName) -> Option<&mut Fetch> {
+        self.silent.retain(|node| *node != from);
+        let is_asked = |fetch: &&mut Fetch| fetch.nodes.last().is_some_and(|(node, _)| *node == from);
+        self.running.as_mut().filter(is_asked).filter(|fetch| fetch.file.has_bundle_of(file))
+    }
+
+    fn ask_next(&mut self, now: Nanos, effects: &mut Effects) {
+        if let Some(fetch) = &mut self.running {
+            fetch.nodes.pop();
+            fetch.assembly = Assembly::default();
+        }
+        self.ask(now, effects);
+    }
+
+    /// Asks the present node for the next part, or ends the fetch if there is no node left.
+    fn ask(&mut self, now: Nanos, effects: &mut Effects) {
+        let Some(fetch) = &mut self.running else { return };
+        if let Some(&(node, _)) = fetch.nodes.last() {
+            fetch.deadline = now + TIMEOUT;
+            return effects.send(node, Message::Want { file: fetch.file, offset: fetch.assembly.offset() });
+        }
+        let earlier = self.failures.get(&fetch.file.bundle).and_then(|failure| failure.lost_since);
+        let lost_since = earlier.or(fetch.is_conclusive.then_some(now));
+        // A node may get the file a moment later, but seldom after a long time.
+        let pause = lost_since.map_or(PAUSE_MIN, |since| now.since(since).clamp(PAUSE_MIN, PAUSE_MAX));
+        self.failures.insert(fetch.file.bundle, Failure { retry_at: now + pause, lost_since });
+        self.running = None;
+    }
+}
+
+/// The time for which a node may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The shortest and the longest pause before a file is asked for again.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// The number of silent nodes that are remembered.
+const SILENT_MAX: usize = 16;

@@ -1,0 +1,115 @@
+//! The files of the [archive](state::archive): how each node with the log writes, reads and repairs its copy.
+//!
+//! The replica passes [`Work`] to a [`Keeper`], which runs on a thread of its own and is the only user of the files. The
+//! keeper reports what it has written, and the leader logs what a quorum has reported. So a slow or full disk delays no
+//! heartbeat and no write of the log.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `file` | the format of a file |
+//! | `shelf` | the interface to the disk |
+//! | `copies` | the files that this node has |
+//! | `keeper` | keeping those files equal to the catalog, and answering reads |
+//! | `fetcher` | getting missing files from other nodes |
+//!
+//! # Invariants
+//!
+//! * A keeper reports a file only after it is durable (A1 in `docs/internals/rules.md`).
+//! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content.
+
+mod copies;
+mod fetcher;
+mod file;
+mod keeper;
+mod shelf;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+pub use state::archive::*;
+
+pub use self::file::Assembly;
+pub use self::keeper::{Health, Keeper};
+pub use self::shelf::{MemoryShelf, ReadError, Shelf, Tier};
+use crate::client::{Denied, Origin, Response};
+use crate::effects::Effects;
+use crate::state::Answer;
+use crate::types::NodeId;
+
+/// A message about the archive. Each may be lost or repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Message {
+    /// From a keeper to its replica, and from there to the leader.
+    Report(Report),
+    /// Asks for a part of the file of a bundle.
+    Want {
+        /// The file. The answer may have one with more or fewer tasks.
+        file: FileName,
+        /// The position of the part, in bytes.
+        offset: u64,
+    },
+    /// The answer of a node that has the file.
+    Part(FilePart),
+    /// The answer of a node that does not.
+    Lacks(FileName),
+}
+
+/// The files that a node has on its disk, by the serial numbers of their bundles, and its settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Report {
+    /// It has every bundle up to this one that no quorum had stored yet.
+    pub written: u64,
+    /// It has every guaranteed bundle up to this one.
+    pub complete: u64,
+    /// The settings with which it was started.
+    pub settings: ArchiveSettings,
+}
+
+/// One item of work from a replica for its keeper.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Work {
+    /// The catalog or the nodes have changed. It makes earlier items of this kind needless.
+    Follow(Box<View>),
+    /// A client reads.
+    Read(Box<Question>),
+    /// Another keeper has sent a message.
+    Message(NodeId, Message),
+}
+
+/// The facts from the replica that a keeper needs.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct View {
+    pub(crate) catalog: Catalog,
+    pub(crate) holders: Holders,
+}
+
+/// The nodes that hold the log, and so the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Holders {
+    pub(crate) voters: BTreeSet<NodeId>,
+    pub(crate) learners: BTreeSet<NodeId>,
+    /// True if the cluster works without this node among them.
+    pub(crate) is_dismissed: bool,
+}
+
+/// A read that waits for its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Question {
+    pub(crate) read: ArchiveRead,
+    pub(crate) origin: Origin,
+    pub(crate) from: NodeId,
+    pub(crate) leader: Option<NodeId>,
+}
+
+impl Question {
+    /// Tells the client to ask again later.
+    pub fn refuse(&self, effects: &mut Effects) {
+        self.respond(Err(Denied::Busy), effects);
+    }
+
+    fn respond(&self, result: Result<Answer, Denied>, effects: &mut Effects) {
+        effects.send(self.from, Response { origin: self.origin, leader: self.leader, result });
+    }
+}

@@ -1,0 +1,197 @@
+//! The replica's part in the [archive](crate::archive): it passes work to its keeper, and as leader it turns the reports
+//! of all keepers into commands.
+//!
+//! # Invariants
+//!
+//! * A bundle is logged as stored only if a quorum of the voters has reported it, in both halves of a joint
+//!   configuration (A1 in `docs/internals/rules.md`).
+//! * The voters change only if the new ones have the guaranteed files as safely as the old ones (A2).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Replica;
+use super::batch::Waiter;
+use crate::archive::{ArchiveCommand, ArchiveRead, ArchiveSettings, Holders, Message, Question, Report, View, Work};
+use crate::client::Denied;
+use crate::effects::{Effects, Part};
+use crate::mutants::{Bug, is_on};
+use crate::sorting::OrderBy as _;
+use crate::state::Command;
+use crate::types::{Epoch, Nanos, NodeId};
+use crate::version::Version;
+
+/// The work for the keeper, and the reports of all keepers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Archiving {
+    /// The work that the caller has not taken yet. `None` if this node has no keeper.
+    work: Option<Vec<Work>>,
+    /// The stamp of the catalog and the nodes that the keeper was told last.
+    told: Option<(u64, Holders)>,
+    /// The report of this node, and those that it has got as the leader of `epoch`.
+    reports: BTreeMap<NodeId, Report>,
+    epoch: Epoch,
+    /// The time at which the own report is sent again, or the leader looks at all of them.
+    due_at: Nanos,
+    /// The greatest serial number that this node has proposed as stored.
+    proposed: u64,
+    /// The last proposal, and the time at which it may be repeated.
+    in_flight: Option<(ArchiveCommand, Nanos)>,
+    /// True while a change of the voters waits for files.
+    holds_change: bool,
+}
+
+impl Replica {
+    /// Begins to collect work for a keeper of the archive. Call it before the first step.
+    pub fn follow_archive(&mut self) {
+        self.archiving.work = Some(Vec::new());
+    }
+
+    /// Returns the work for the keeper since the last call.
+    pub fn take_archive_work(&mut self) -> Vec<Work> {
+        let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
+        let Some(work) = &mut self.archiving.work else { return Vec::new() };
+        let (catalog, roster) = (self.state.catalog(), self.state.roster());
+        let is_told = self.archiving.told.as_ref().is_some_and(|(stamp, told)| {
+            (*stamp, &told.voters, &told.learners, told.is_dismissed)
+                == (catalog.stamp(), &roster.voters, &roster.learners, is_dismissed)
+        });
+        if !is_told {
+            let holders = Holders { voters: roster.voters.clone(), learners: roster.learners.clone(), is_dismissed };
+            self.archiving.told = Some((catalog.stamp(), holders.clone()));
+            work.push(Work::Follow(Box::new(View { catalog: catalog.clone(), holders })));
+        }
+        std::mem::take(work)
+    }
+
+    pub(super) fn ask_archive(&mut self, waiter: Waiter, read: ArchiveRead, effects: &mut Effects) {
+        let question = Question { read, origin: waiter.origin, from: waiter.from, leader: self.leader() };
+        match &mut self.archiving.work {
+            Some(work) => work.push(Work::Read(Box::new(question))),
+            None => self.respond(waiter, Err(Denied::NotMaster), effects),
+        }
+    }
+
+    pub(super) fn on_archive(&mut self, from: NodeId, message: Message) {
+        match message {
+            Message::Report(report) => {
+                self.forget_old_reports();
+                self.archiving.reports.insert(from, report);
+                self.archiving.due_at = Nanos(0);
+            }
+            message => self.archiving.work.iter_mut().for_each(|work| work.push(Work::Message(from, message.clone()))),
+        }
+    }
+
+    /// Sends the report of this node to the leader, or decides as the leader. Heartbeats provide the steps for it.
+    pub(super) fn tend_archive(&mut self, now: Nanos, effects: &mut Effects) {
+        if self.archiving.reports.is_empty() || self.state.version() < Version::V10 {
+            return;
+        }
+        self.forget_old_reports();
+        if now < self.archiving.due_at {
+            return;
+        }
+        if self.mastering.is_some() {
+            self.archiving.due_at = now + self.profile.election_timeout;
+            self.decide_about_archive(now);
+        } else if let Some(leader) = self.consensus.leader().filter(|leader| *leader != self.node)
+            && let Some(report) = self.archiving.reports.get(&self.node).filter(|_| self.part() != Part::Outside)
+        {
+            let catalog = self.state.catalog();
+            let is_awaited = report.written > catalog.stored_through() || report.settings != catalog.settings();
+            self.archiving.due_at = now + if is_awaited { self.profile.renewal } else { REPORT_EVERY };
+            effects.send(leader, Message::Report(*report));
+        }
+    }
+
+    /// A new leader begins with its own report, because the others may have changed since it last led.
+    fn forget_old_reports(&mut self) {
+        let epoch = self.consensus.epoch();
+        if std::mem::replace(&mut self.archiving.epoch, epoch) != epoch {
+            self.archiving.reports.retain(|node, _| *node == self.node);
+            self.archiving.due_at = Nanos(0);
+        }
+    }
+
+    fn decide_about_archive(&mut self, now: Nanos) {
+        let Some(conf) = self.consensus.conf() else { return };
+        let (archiving, catalog) = (&self.archiving, self.state.catalog());
+        let halves = [&conf.voters, &conf.outgoing].into_iter().filter(|half| !half.is_empty());
+        let through = halves.map(|half| archiving.stored_by(half)).min().unwrap_or(0);
+        let settings = archiving.settings_of(&conf.voters, catalog.settings());
+        let command = if through > catalog.stored_through() {
+            self.archiving.proposed = self.archiving.proposed.max(through);
+            ArchiveCommand::Stored { through }
+        } else if settings != catalog.settings() {
+            ArchiveCommand::Configure(settings)
+        } else {
+            return;
+        };
+        if self.archiving.in_flight.is_none_or(|(last, until)| last != command || now >= until) {
+            self.archiving.in_flight = Some((command, now + self.profile.election_timeout));
+            // If there is no room, a later look proposes it again.
+            let _ = self.batch.push(Command::Archive(command), None, self.state.version());
+        }
+    }
+
+    /// Returns true if these nodes may become the voters, as far as the files of the archive are concerned.
+    pub(super) fn archive_allows(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, effects: &mut Effects) -> bool {
+        let stored = self.state.catalog().stored_through().max(self.archiving.proposed);
+        let old = self.consensus.conf().map_or(&[][..], |conf| &conf.voters);
+        let is_unchanged = old.len() == voters.len() && old.iter().all(|node| voters.contains(node));
+        if is_unchanged || stored == 0 || !self.state.catalog().has_guarantees() || is_on(Bug::LeavesArchiveBehind) {
+            return true;
+        }
+        let heard = self.consensus.heard(now);
+        let is_complete = |node: &NodeId| self.archiving.reports.get(node).map(|report| report.complete >= stored);
+        // A working voter whose report has not arrived yet probably has the files.
+        let before = old.iter().filter(|node| is_complete(node).unwrap_or(heard.contains(node))).count();
+        let after = voters.iter().filter(|node| is_complete(node) == Some(true)).count();
+        let is_allowed = after >= before.min(quorum(voters.len()));
+        if !std::mem::replace(&mut self.archiving.holds_change, !is_allowed) && !is_allowed {
+            effects.note("the voters change as soon as enough of the new ones have copied the archive");
+        }
+        is_allowed
+    }
+}
+
+impl Archiving {
+    /// Returns the serial number up to which a quorum of these voters has written the bundles.
+    fn stored_by(&self, voters: &[NodeId]) -> u64 {
+        let needed = if is_on(Bug::ArchivesOnOneDisk) { 1 } else { quorum(voters.len()) };
+        self.reported(voters, |report| report.written).into_iter().nth_back(needed - 1).unwrap_or(0)
+    }
+
+    /// Returns the settings that follow from the reports. Each changes only as far as a majority of the voters wants.
+    fn settings_of(&self, voters: &[NodeId], present: ArchiveSettings) -> ArchiveSettings {
+        ArchiveSettings {
+            mode: self.agreed(voters, present.mode, |report| report.settings.mode),
+            retention: self.agreed(voters, present.retention, |report| report.settings.retention),
+            bytes: self.agreed(voters, present.bytes, |report| report.settings.bytes),
+        }
+    }
+
+    fn agreed<T: Ord + Copy>(&self, voters: &[NodeId], present: T, wanted: fn(&Report) -> T) -> T {
+        let (values, quorum) = (self.reported(voters, wanted), quorum(voters.len()));
+        match values.len().checked_sub(quorum) {
+            // A majority wants at least the first of these two, and a majority wants at most the second.
+            Some(others) => present.max(values[others]).min(values[quorum - 1]),
+            None => present,
+        }
+    }
+
+    /// Returns one value from each report of these voters, in ascending order.
+    fn reported<T: Ord + Copy>(&self, voters: &[NodeId], value: fn(&Report) -> T) -> Vec<T> {
+        let mut values: Vec<T> = voters.iter().filter_map(|node| self.reports.get(node)).map(value).collect();
+        values.order_by_key(|value| *value);
+        values
+    }
+}
+
+fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// The time after which a report is repeated although nothing waits for it.
+const REPORT_EVERY: Duration = Duration::from_secs(10);

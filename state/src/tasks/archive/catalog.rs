@@ -1,0 +1,357 @@
+//! The catalog: all bundles of the archive, with the frames of those that no quorum has stored yet.
+//!
+//! # Invariants
+//!
+//! * Every bundle has a task, and has frames exactly until it is stored.
+//! * The sums and the orders follow from the bundles, so a snapshot does not store them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::bundle::{Bundle, Entrant, Frames, Phase};
+use super::eviction::Sweep;
+use super::index::{Index, Place, Run};
+use super::{ArchiveMode, ArchiveSettings, ArchiveStats, Frame};
+use crate::bounds::Quota;
+use crate::digest::{Sum, Tag, fingerprint};
+use crate::table::Table;
+use crate::types::{ClusterTime, TaskId};
+use crate::{TaskStage, earliest};
+
+/// The bundles of the archive, and the bundle of each task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Catalog {
+    pub(super) head: Head,
+    head_digest: u64,
+    pub(super) bundles: Table<Bundle>,
+    pub(super) frames: Table<Frames>,
+    pub(super) index: Index,
+    /// The open bundles, by the time at which they were opened.
+    open: OrdSet<(ClusterTime, u64)>,
+    /// The sealed bundles, by their serial numbers.
+    sealed: OrdSet<(u64, u64)>,
+    /// The guaranteed bundles, by the ends of their `keep` times.
+    pub(super) guaranteed: OrdSet<(ClusterTime, u64)>,
+    /// The other bundles, by the ends of their last tasks.
+    retained: OrdSet<(ClusterTime, u64)>,
+    /// The sizes of the files of all bundles, of the sealed ones, and of those that are not guaranteed.
+    bytes: u64,
+    sealed_bytes: u64,
+    retained_bytes: u64,
+    /// The hash of the bundles that have a file.
+    files_digest: Sum,
+}
+
+/// The settings and the counters of the archive.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    pub(super) settings: ArchiveSettings,
+    pub(super) next_bundle: u64,
+    /// The serial numbers of the last sealed bundle and of the last stored one.
+    pub(super) sealed: u64,
+    stored: u64,
+    pub(super) trimmed_until: Option<ClusterTime>,
+    pub(super) sweep: Sweep,
+}
+
+impl Catalog {
+    /// Returns the settings that are in force.
+    #[must_use]
+    pub fn settings(&self) -> ArchiveSettings {
+        self.head.settings
+    }
+
+    /// Returns the serial number of the last sealed bundle.
+    #[must_use]
+    pub fn sealed_through(&self) -> u64 {
+        self.head.sealed
+    }
+
+    /// Returns the serial number up to which all bundles are stored.
+    #[must_use]
+    pub fn stored_through(&self) -> u64 {
+        self.head.stored
+    }
+
+    /// Returns true if a bundle with this number was created and removed.
+    #[must_use]
+    pub fn has_removed(&self, number: u64) -> bool {
+        number < self.head.next_bundle && !self.bundles.contains_key(&number)
+    }
+
+    /// Returns the bundle with this number.
+    #[must_use]
+    pub fn bundle(&self, number: u64) -> Option<&Bundle> {
+        self.bundles.get(&number)
+    }
+
+    /// Returns the bundles from this number on.
+    pub fn bundles_from(&self, number: u64) -> impl Iterator<Item = &Bundle> {
+        self.bundles.range(number..).map(|(_, bundle)| bundle)
+    }
+
+    /// Returns the bundle of a task, if the task is archived.
+    #[must_use]
+    pub fn bundle_of(&self, task: TaskId) -> Option<&Bundle> {
+        self.bundle(self.index.get(task)?.bundle)
+    }
+
+    /// Returns the frames of a bundle, unless it is stored.
+    #[must_use]
+    pub fn frames_of(&self, number: u64) -> Option<impl Iterator<Item = &Frame>> {
+        self.frames.get(&number).map(|frames| frames.list.iter())
+    }
+
+    /// Returns true if the guarantee of any task depends on the archive.
+    #[must_use]
+    pub fn has_guarantees(&self) -> bool {
+        !self.guaranteed.is_empty()
+    }
+
+    /// Returns a number that changes whenever a node has something to do with its files.
+    #[must_use]
+    pub fn stamp(&self) -> u64 {
+        self.files_digest.value().wrapping_add(self.head.sealed)
+    }
+
+    pub(super) fn is_on(&self) -> bool {
+        self.head.settings.mode != ArchiveMode::Off
+    }
+
+    /// Returns true if so much waits for the disks that no further record is archived.
+    pub(super) fn is_backed_up(&self, quota: Quota) -> bool {
+        self.sealed_bytes >= quota.0 / 16 || self.sealed.len() >= SEALED_MAX
+    }
+
+    /// Returns true if bundles wait for the disks.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.sealed.is_empty()
+    }
+
+    /// Returns the time for which the first sealed bundle has waited for the disks, if that is too long.
+    pub(super) fn stalled_for(&self, now: ClusterTime) -> Option<Duration> {
+        let Phase::Sealed { since, .. } = self.bundles[&self.sealed.get_min()?.1].phase else { return None };
+        Some(now.since(since)).filter(|waited| *waited > STALL)
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.bundles.bytes() + self.frames.bytes() + self.index.bytes()
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        let parts = [self.bundles.digest(), self.frames.digest(), self.index.digest()];
+        parts.into_iter().fold(self.head_digest, u64::wrapping_add)
+    }
+
+    pub(super) fn stats(&self, now: ClusterTime) -> ArchiveStats {
+        ArchiveStats {
+            is_on: self.is_on(),
+            tasks: TaskStage::ALL.into_iter().map(|stage| self.index.count(stage)).sum(),
+            bytes: self.bytes,
+            retained_bytes: self.retained_bytes,
+            retained_limit: self.head.settings.bytes,
+            retention: self.head.settings.retention,
+            stalled_for: self.stalled_for(now),
+            trimmed_until: self.head.trimmed_until.filter(|end| now < *end + self.head.settings.retention),
+            next_bundle: self.head.next_bundle,
+            ..ArchiveStats::new()
+        }
+    }
+
+    /// Returns the time at which a bundle is sealed, loses its guarantee, or is removed.
+    pub(super) fn next_time(&self) -> Option<ClusterTime> {
+        if self.bundles.is_empty() {
+            return None;
+        }
+        let times = [self.next_seal(), self.guaranteed.get_min().copied(), self.next_removal()];
+        earliest(times.map(|due| due.map(|(time, _)| time)))
+    }
+
+    /// Returns the open bundle that is sealed next even if it is not full, and the time for that.
+    pub(super) fn next_seal(&self) -> Option<(ClusterTime, u64)> {
+        let longest = if self.head.settings.mode == ArchiveMode::Eager { OPEN_EAGER } else { OPEN_MAX };
+        self.open.get_min().map(|&(since, number)| (since + longest, number))
+    }
+
+    /// Returns the bundle that the limits of age and size remove next, and the time for that.
+    pub(super) fn next_removal(&self) -> Option<(ClusterTime, u64)> {
+        let ArchiveSettings { retention, bytes, .. } = self.head.settings;
+        let &(last_end, number) = self.retained.get_min()?;
+        Some((if self.retained_bytes > bytes { ClusterTime(0) } else { last_end + retention }, number))
+    }
+
+    /// Returns the oldest bundle without a guarantee, if the index takes more than its share of memory.
+    pub(super) fn next_to_shrink_index(&self, quota: Quota) -> Option<u64> {
+        self.retained.get_min().filter(|_| self.index.bytes() > quota.0 / 8).map(|(_, number)| *number)
+    }
+
+    /// Adds tasks to open bundles, and seals those that are full. Open bundles take memory, so they are smaller if
+    /// little `room` is left for finished tasks.
+    pub(super) fn admit(&mut self, entrants: Vec<Entrant>, room: u64, now: ClusterTime) {
+        let bytes_max = (room / 64).clamp(BYTES_MIN, BYTES_MAX);
+        let mut entrants = entrants.into_iter().peekable();
+        while let Some(first) = entrants.peek() {
+            let mut bundle = self.take_open_for(first, now);
+            let mut frames = self.frames.remove(&bundle.number).unwrap_or_default();
+            let is_full = |bundle: &Bundle| bundle.tasks >= TASKS_MAX || bundle.bytes >= bytes_max;
+            while let Some(entrant) = entrants.next_if(|next| bundle.term.joined(next.term).is_some()) {
+                bundle.add(&entrant, now);
+                let Entrant { task, stage, is_acknowledged, .. } = entrant;
+                self.index.insert(Run::of(task, Place { bundle: bundle.number, stage, is_acknowledged }));
+                entrant.frames.into_iter().for_each(|frame| frames.push(frame));
+                if is_full(&bundle) {
+                    break;
+                }
+            }
+            let (number, is_full) = (bundle.number, is_full(&bundle));
+            self.frames.insert(&number, frames);
+            self.put(bundle);
+            if is_full {
+                self.seal(number, now);
+            }
+        }
+    }
+
+    /// Takes an open bundle out of the catalog that can have this task, or creates one.
+    fn take_open_for(&mut self, entrant: &Entrant, now: ClusterTime) -> Bundle {
+        let fits = |number: &u64| self.bundles[number].term.joined(entrant.term).is_some();
+        if let Some(number) = self.open.iter().map(|(_, number)| *number).find(fits) {
+            return self.take(number);
+        }
+        if let Some(&(_, oldest)) = self.open.get_min().filter(|_| self.open.len() >= OPEN_BUNDLES_MAX) {
+            self.seal(oldest, now);
+        }
+        let number = self.head.next_bundle;
+        self.edit_head(|head| head.next_bundle += 1);
+        Bundle::open(number, entrant, now)
+    }
+
+    pub(super) fn seal(&mut self, number: u64, now: ClusterTime) {
+        self.edit_head(|head| head.sealed += 1);
+        let (serial, digest) = (self.head.sealed, self.frames.get(&number).map_or(0, |frames| frames.digest));
+        self.edit(number, |bundle| bundle.phase = Phase::Sealed { serial, digest, since: now });
+    }
+
+    /// Lets the frames of the bundles up to this serial number leave memory.
+    pub(super) fn release(&mut self, through: u64) {
+        self.edit_head(|head| head.stored = head.stored.max(through.min(head.sealed)));
+        while let Some(&(serial, number)) = self.sealed.get_min().filter(|(serial, _)| *serial <= through) {
+            let digest = self.bundles[&number].file().expect("it is sealed").digest;
+            self.edit(number, |bundle| bundle.phase = Phase::Stored { serial, digest });
+            self.frames.remove(&number);
+        }
+    }
+
+    /// Returns the runs of the tasks of a bundle.
+    pub(super) fn runs_of(&self, number: u64) -> Vec<Run> {
+        let (first, last) = self.bundles[&number].ids;
+        self.index.runs(first..=last).filter(|run| run.place.bundle == number).collect()
+    }
+
+    /// Removes tasks, and the bundles that have no others. The nodes then write the files again without them.
+    pub(super) fn remove(&mut self, runs: impl IntoIterator<Item = Run>) {
+        let mut removed = BTreeMap::<u64, u32>::new();
+        for run in runs {
+            self.index.remove(run);
+            *removed.entry(run.place.bundle).or_default() += (run.last.0 - run.first.0 + 1) as u32;
+        }
+        for (number, count) in removed {
+            let (mut bundle, frames) = (self.take(number), self.frames.remove(&number));
+            bundle.tasks = bundle.tasks.saturating_sub(count);
+            if bundle.tasks == 0 {
+                continue;
+            }
+            self.put(bundle);
+            if let Some(frames) = frames {
+                let rest = frames.list.into_iter().filter(|frame| self.index.get(frame.task).is_some()).collect();
+                self.frames.insert(&number, rest);
+            }
+        }
+    }
+
+    pub(super) fn edit_head(&mut self, change: impl FnOnce(&mut Head)) {
+        change(&mut self.head);
+        self.head_digest = if self.head == Head::default() { 0 } else { fingerprint(Tag::ArchiveHead, &self.head) };
+    }
+
+    pub(super) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Bundle)) {
+        let mut bundle = self.take(number);
+        change(&mut bundle);
+        self.put(bundle);
+    }
+
+    pub(super) fn put(&mut self, bundle: Bundle) {
+        let number = bundle.number;
+        self.bytes += bundle.bytes;
+        match bundle.phase {
+            Phase::Open { since } => drop(self.open.insert((since, number))),
+            Phase::Sealed { serial, .. } => {
+                self.sealed.insert((serial, number));
+                self.sealed_bytes += bundle.bytes;
+            }
+            Phase::Stored { .. } => {}
+        }
+        if bundle.is_guaranteed {
+            self.guaranteed.insert((bundle.term.keep_until, number));
+        } else {
+            self.retained.insert((bundle.last_end, number));
+            self.retained_bytes += bundle.bytes;
+        }
+        self.files_digest.add(file_digest(&bundle));
+        self.bundles.insert(&number, bundle);
+    }
+
+    pub(super) fn take(&mut self, number: u64) -> Bundle {
+        let bundle = self.bundles.remove(&number).expect("the caller has found it");
+        self.bytes -= bundle.bytes;
+        match bundle.phase {
+            Phase::Open { since } => drop(self.open.remove(&(since, number))),
+            Phase::Sealed { serial, .. } => {
+                self.sealed.remove(&(serial, number));
+                self.sealed_bytes -= bundle.bytes;
+            }
+            Phase::Stored { .. } => {}
+        }
+        if bundle.is_guaranteed {
+            self.guaranteed.remove(&(bundle.term.keep_until, number));
+        } else {
+            self.retained.remove(&(bundle.last_end, number));
+            self.retained_bytes -= bundle.bytes;
+        }
+        self.files_digest.remove(file_digest(&bundle));
+        bundle
+    }
+}
+
+impl std::hash::Hash for Catalog {
+    fn hash<H: std::hash::Hasher>(&self, hasher: &mut H) {
+        self.digest().hash(hasher);
+    }
+}
+
+fn file_digest(bundle: &Bundle) -> u64 {
+    bundle.file().map_or(0, |file| fingerprint(Tag::Bundle, &(file, bundle.is_guaranteed, bundle.is_stored())))
+}
+
+/// The number of tasks and the size in bytes at which a bundle is sealed.
+const TASKS_MAX: u32 = 4_096;
+const BYTES_MAX: u64 = 4 << 20;
+
+/// The size in bytes at which a bundle is sealed in a cluster that is nearly full.
+const BYTES_MIN: u64 = 64 << 10;
+
+/// The time after which a bundle is sealed although it is not full.
+const OPEN_MAX: Duration = Duration::from_secs(600);
+const OPEN_EAGER: Duration = Duration::from_millis(200);
+
+/// The number of bundles that are open at a time, for tasks with different `keep` times.
+const OPEN_BUNDLES_MAX: usize = 8;
+
+/// The number of sealed bundles at which no further record is archived.
+const SEALED_MAX: usize = 256;
+
+/// The time for which a sealed bundle may wait for the disks before the archive counts as stalled.
+const STALL: Duration = Duration::from_secs(10);

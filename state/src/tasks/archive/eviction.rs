@@ -1,0 +1,253 @@
+//! Eviction: which records move to the archive, and when.
+//!
+//! 1. A **sweep** archives done and cancelled tasks when finished tasks take more than their share of memory. It visits
+//!    the records in the order of their expiry, a portion in each `Expire`.
+//! 2. A record with the default `keep` time is archived when that time ends, if the archive retains it for longer.
+//! 3. The children of a workflow follow their parent.
+//!
+//! # Invariants
+//!
+//! * A record that anything in memory still needs is not archived. Nor is one that counts for the quota of a prefix,
+//!   because that quota must go on bounding the team's results.
+//! * A sweep that finds too little is not repeated until more tasks have finished, or a minute has passed.
+
+use std::ops::Bound;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::bundle::{Entrant, Term};
+use super::{ArchiveItem, ArchiveMode, Frame};
+use crate::bounds::{MAX_EXPIRED_AT_ONCE, MIN_KEEP, Quota};
+use crate::image::{Entry, Item, encode};
+use crate::tasks::features::reports::Notes;
+use crate::tasks::{Record, Removal, Tasks};
+use crate::types::{Attempt, ClusterTime, TaskId};
+use crate::{Refused, TaskStage};
+
+/// The facts from the rest of the state on which eviction depends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pressure {
+    pub(crate) quota: Quota,
+    /// The size of all data that is not tasks, in bytes.
+    pub(crate) others: u64,
+    pub(crate) now: ClusterTime,
+}
+
+/// The progress of the sweep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Sweep {
+    /// The next one begins as soon as it is needed.
+    #[default]
+    Idle,
+    /// It goes on after this record.
+    After(ClusterTime, TaskId),
+    /// It has visited all records, and so many bytes had to stay.
+    Resting { bytes: u64, until: ClusterTime },
+}
+
+/// The memory that finished tasks take, and that they may take, in bytes.
+struct Usage {
+    finished: u64,
+    share: u64,
+    /// The least that a sweep frees. Without it, each further task would cause an `Expire`.
+    margin: u64,
+}
+
+impl Tasks {
+    /// Returns the time at which a sweep has something to do.
+    pub(crate) fn next_sweep(&self, pressure: Pressure) -> Option<ClusterTime> {
+        let catalog = &self.archive.catalog;
+        if !catalog.is_on() || catalog.is_backed_up(pressure.quota) {
+            return None;
+        }
+        let Usage { finished, share, margin } = self.usage(pressure);
+        match catalog.head.sweep {
+            Sweep::After(..) => Some(ClusterTime(0)),
+            _ if finished <= share => None,
+            Sweep::Resting { bytes, until } if finished <= bytes.saturating_add(margin) => Some(until),
+            Sweep::Idle | Sweep::Resting { .. } => Some(ClusterTime(0)),
+        }
+    }
+
+    /// Does a portion of a sweep, if one is due, and puts all tasks that this command has archived into bundles.
+    pub(crate) fn sweep(&mut self, pressure: Pressure) {
+        let sweep = match self.archive.catalog.head.sweep {
+            _ if self.next_sweep(pressure).is_some_and(|due| due <= pressure.now) => self.sweep_portion(pressure),
+            Sweep::Resting { bytes, until } => {
+                Sweep::Resting { bytes: bytes.min(self.usage(pressure).finished), until }
+            }
+            sweep => sweep,
+        };
+        self.archive.catalog.edit_head(|head| head.sweep = sweep);
+        let room = pressure.quota.0.saturating_sub(pressure.others + self.backlog());
+        self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, pressure.now);
+    }
+
+    fn sweep_portion(&mut self, pressure: Pressure) -> Sweep {
+        let Usage { finished, share, margin } = self.usage(pressure);
+        let excess = (finished + margin).saturating_sub(share);
+        // A record that expires soon is not worth a file.
+        let soon = (pressure.now + MIN_KEEP, TaskId(u64::MAX));
+        let mut last = match self.archive.catalog.head.sweep {
+            Sweep::After(end, task) => soon.max((end, task)),
+            _ => soon,
+        };
+        let later = self.queues.expiring().range((Bound::Excluded(last), Bound::Unbounded));
+        let portion: Vec<_> = later.take(MAX_EXPIRED_AT_ONCE).copied().collect();
+        let mut freed = 0;
+        for &(end, task) in &portion {
+            if freed >= excess {
+                return Sweep::Idle;
+            }
+            if freed >= PORTION_BYTES {
+                return Sweep::After(last.0, last.1);
+            }
+            if self.may_archive(task) {
+                freed +=
+                    self.records[&task].weight(self.records.sizes().weights) + self.workflows.bytes_of(task) as u64;
+                self.evict(task, Removal::Archive, None, pressure);
+            }
+            last = (end, task);
+        }
+        if portion.len() == MAX_EXPIRED_AT_ONCE {
+            return Sweep::After(last.0, last.1);
+        }
+        Sweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
+    }
+
+    fn usage(&self, Pressure { quota, others, .. }: Pressure) -> Usage {
+        let all = self.bytes();
+        let finished = all.saturating_sub(self.backlog() + self.archive.bytes());
+        if self.archive.catalog.settings().mode == ArchiveMode::Eager {
+            return Usage { finished, share: 0, margin: 0 };
+        }
+        // Up to half of the quota, nothing is refused.
+        let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
+        Usage { finished, share, margin: quota.0 / 64 }
+    }
+
+    /// Returns true if a sweep will archive this record when memory is short, so that it need not be deleted.
+    pub(in crate::tasks) fn awaits_archive(&self, task: TaskId) -> bool {
+        self.archive.catalog.is_on() && self.may_archive(task) && self.records[&task].record().spec().keep > MIN_KEEP
+    }
+
+    fn may_archive(&self, task: TaskId) -> bool {
+        let stored = &self.records[&task];
+        let is_settled = match stored.stage() {
+            TaskStage::Done => true,
+            TaskStage::Cancelled => !stored.record().is_replayable(self.version),
+            _ => false,
+        };
+        let quotas = self.records.by_prefix();
+        let is_charged = || !quotas.is_empty() && quotas.get(&stored.record().spec().kind).is_some();
+        is_settled && self.may_remove(task, Removal::Archive) && !is_charged()
+    }
+
+    /// Removes a record whose `keep` time has ended. It moves to the archive if that retains it for longer.
+    pub(in crate::tasks) fn remove_expired(&mut self, task: TaskId, pressure: Pressure) {
+        let catalog = &self.archive.catalog;
+        let is_wanted =
+            catalog.is_on() && !catalog.settings().retention.is_zero() && !catalog.is_backed_up(pressure.quota);
+        if is_wanted && (self.stage(task) == Some(TaskStage::Done) || !self.is_replayable(task)) {
+            self.evict(task, Removal::Expiry, None, pressure);
+        } else {
+            self.remove(task, Removal::Expiry);
+        }
+    }
+
+    /// Removes the record of a member that has left its job. It moves to the archive if its parent is there. Returns
+    /// false if the record must stay.
+    pub(in crate::tasks) fn remove_member(&mut self, task: TaskId, parent: Option<TaskId>, pressure: Pressure) -> bool {
+        match parent.and_then(|parent| self.archive.catalog.bundle_of(parent)).map(|bundle| bundle.term) {
+            Some(term) => self.evict(task, Removal::Discard, Some(term), pressure),
+            None => self.remove(task, Removal::Discard).is_some(),
+        }
+    }
+
+    /// Removes a record, and archives it unless its retention has ended. A child has the term of its parent.
+    fn evict(&mut self, task: TaskId, cause: Removal, of_parent: Option<Term>, pressure: Pressure) -> bool {
+        let (stored, rows) = (self.records[&task].clone(), self.rows_of(task));
+        let stage = stored.stage();
+        let is_acknowledged = self.acknowledged.may_give_way(task, stage);
+        let Some(record) = self.remove(task, cause) else { return false };
+        let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
+        let is_retained = term.delete_by.is_none() && pressure.now < ended + self.archive.catalog.settings().retention;
+        if term.keep_until <= pressure.now && !is_retained {
+            return true;
+        }
+        let is_needless = is_acknowledged && self.is_half_full(pressure);
+        self.keep_archived_key(&record, term.keep_until, is_needless, pressure.now);
+        let entries = stored.into_entries().chain(rows.into_iter().map(Entry::Item));
+        self.archive.leaving.push(Entrant {
+            task,
+            stage,
+            is_acknowledged,
+            ended,
+            term,
+            kind: record.spec().kind.clone(),
+            has_schedule: record.schedule().is_some(),
+            // The encoder's buffer may be twice as large as its content.
+            frames: entries.map(|entry| Frame { task, bytes: encode(&entry).into_boxed_slice().into() }).collect(),
+        });
+        true
+    }
+
+    /// Returns the rows beside its record that readers see of a finished task.
+    fn rows_of(&self, task: TaskId) -> Vec<Item> {
+        let runners = self.runners_of(task).into_iter();
+        let mut rows: Vec<Item> =
+            runners.map(|(number, runner)| Item::Runner(Attempt { task, number }, runner)).collect();
+        let notes = self.reports.notes_of(task);
+        rows.extend((notes != Notes::new()).then(|| Item::Notes(task, notes)));
+        if self.workflows.has_steps(task) {
+            rows.extend(self.final_steps(task).map(Item::Workflow));
+            let children: Vec<TaskId> = self.workflows.jobs_of(task).flat_map(|job| self.jobs.tasks_of(job)).collect();
+            rows.extend(
+                children.chunks(CHILDREN_PER_FRAME).map(|ids| Item::Archive(ArchiveItem::Children(ids.into()))),
+            );
+        }
+        rows
+    }
+
+    pub(super) fn is_half_full(&self, Pressure { quota, others, .. }: Pressure) -> bool {
+        self.bytes() + others > quota.0 / 2
+    }
+
+    /// Returns true if the archive is about to free memory, so that a submission that finds none can wait for that.
+    pub(crate) fn is_making_room(&self, pressure: Pressure) -> bool {
+        let catalog = &self.archive.catalog;
+        let is_busy = || catalog.is_waiting() || self.next_sweep(pressure).is_some_and(|due| due <= pressure.now);
+        catalog.is_on() && self.is_half_full(pressure) && catalog.stalled_for(pressure.now).is_none() && is_busy()
+    }
+
+    /// Names the archive in a refusal for lack of memory, if it is the cause.
+    pub(crate) fn blame_archive(&self, refused: Refused, pressure: Pressure) -> Refused {
+        let catalog = &self.archive.catalog;
+        let is_stuck = || catalog.is_backed_up(pressure.quota) && catalog.stalled_for(pressure.now).is_some();
+        if matches!(refused, Refused::Quota(_)) && is_stuck() { Refused::Quota(STUCK.into()) } else { refused }
+    }
+}
+
+fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
+    let keep_until = of_parent.map(|term| term.keep_until).or(record.end()).expect("the task has ended");
+    // The member of a removed job must go as its job has gone.
+    let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
+    match of_parent {
+        Some(term) if is_default || term.delete_by.is_some() => term,
+        None if is_default => Term { keep_until, delete_by: None },
+        _ => Term::chosen(keep_until, record.spec().keep),
+    }
+}
+
+/// The size of the records after which one `Expire` archives no more, in bytes. A longer step would delay heartbeats.
+const PORTION_BYTES: u64 = 4 << 20;
+
+/// The time after which a sweep is repeated although no further tasks have finished.
+const REST: Duration = Duration::from_secs(60);
+
+const CHILDREN_PER_FRAME: usize = 65_536;
+
+/// The state stores this text in replies, so it never changes.
+const STUCK: &str = "the cluster is full: finished tasks cannot leave memory, because a majority of the voters has not \
+                     written them to disk; free disk space on the voters, and start those that are down";

@@ -1,0 +1,128 @@
+//! The idempotency keys of archived tasks. They stay in memory, because a submission cannot wait for a disk.
+//!
+//! # Invariants
+//!
+//! * A key that the submitter has chosen lasts until the `keep` time of its task ends, as if the record had stayed. The
+//!   exception is the same as for records: an acknowledged task in a cluster that is half full (D22).
+
+use std::sync::Arc;
+
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+
+use super::Pressure;
+use super::index::{Place, Run};
+use crate::bounds::{MAX_EXPIRED_AT_ONCE, check_key};
+use crate::digest::Tag;
+use crate::table::{Row, Table};
+use crate::tasks::definition::once_keys::is_drawn_key;
+use crate::tasks::features::acknowledged::SPENT_KEEP;
+use crate::tasks::{Delivery, Record, Tasks};
+use crate::types::{ClusterTime, TaskId};
+
+/// The keys, by their tasks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ArchivedKeys {
+    pub(super) rows: Table<ArchivedKey>,
+    expiring: OrdSet<(ClusterTime, TaskId)>,
+}
+
+/// The key of one archived task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ArchivedKey {
+    key: Arc<str>,
+    until: ClusterTime,
+    delivery: Delivery,
+}
+
+impl ArchivedKeys {
+    pub(super) fn bytes(&self) -> u64 {
+        self.rows.bytes()
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.rows.digest()
+    }
+
+    pub(super) fn next_time(&self) -> Option<ClusterTime> {
+        self.expiring.get_min().map(|(until, _)| *until)
+    }
+}
+
+impl Tasks {
+    /// Takes the key of a record that has just been removed. A key that is needless lasts only as long as a copy of the
+    /// submission may be in flight.
+    pub(super) fn keep_archived_key(
+        &mut self,
+        record: &Record,
+        until: ClusterTime,
+        is_needless: bool,
+        now: ClusterTime,
+    ) {
+        let (Some(key), spec) = (record.taken_key(), record.spec()) else { return };
+        let is_brief = is_drawn_key(key, &spec.kind) || (is_needless && spec.delivery == Delivery::AtLeastOnce);
+        let until = if is_brief { until.min(now + SPENT_KEEP) } else { until };
+        if until > now {
+            self.add_archived_key(record.id(), ArchivedKey { key: key.into(), until, delivery: spec.delivery });
+        }
+    }
+
+    /// Returns false if the key is invalid or in use.
+    pub(super) fn add_archived_key(&mut self, task: TaskId, row: ArchivedKey) -> bool {
+        let keys = &mut self.archive.keys;
+        if self.records.once_keys().contains_key(&row.key)
+            || keys.rows.contains_key(&task)
+            || check_key(&row.key).is_err()
+        {
+            return false;
+        }
+        self.records.take_key(row.key.clone(), task);
+        keys.expiring.insert((row.until, task));
+        keys.rows.insert(&task, row);
+        true
+    }
+
+    pub(super) fn free_archived_key(&mut self, task: TaskId) {
+        if let Some(row) = self.archive.keys.rows.remove(&task) {
+            self.archive.keys.expiring.remove(&(row.until, task));
+            self.records.free_key(&row.key);
+        }
+    }
+
+    /// Frees a limited number of the keys that expire at `time` or earlier.
+    pub(super) fn expire_archived_keys(&mut self, time: ClusterTime) {
+        for _ in 0..MAX_EXPIRED_AT_ONCE {
+            let Some(&(_, task)) = self.archive.keys.expiring.get_min().filter(|(until, _)| *until <= time) else {
+                break;
+            };
+            self.free_archived_key(task);
+        }
+    }
+
+    /// Acknowledges an archived task. Returns false if it is not archived, or was acknowledged before.
+    pub(in crate::tasks) fn acknowledge_archived(&mut self, task: TaskId, pressure: Pressure) -> bool {
+        let index = &mut self.archive.catalog.index;
+        let Some(place) = index.get(task).filter(|place| !place.is_acknowledged) else { return false };
+        index.remove(Run::of(task, place));
+        index.insert(Run::of(task, Place { is_acknowledged: true, ..place }));
+        let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);
+        if let Some(row) = row.filter(|_| self.is_half_full(pressure)).cloned() {
+            self.free_archived_key(task);
+            self.add_archived_key(task, ArchivedKey { until: row.until.min(pressure.now + SPENT_KEEP), ..row });
+        }
+        true
+    }
+}
+
+impl Row for ArchivedKey {
+    type Key = TaskId;
+
+    const TAG: Tag = Tag::ArchivedKey;
+
+    fn weight(&self, _: &TaskId) -> u64 {
+        KEY_BYTES + self.key.len() as u64
+    }
+}
+
+/// Memory of a key and its three index entries in addition to its text, in bytes.
+const KEY_BYTES: u64 = 192;

@@ -1,0 +1,148 @@
+//! Lists and searches that include archived tasks.
+//!
+//! A page loads the first archived tasks of its range, and ends where the loading has ended. So it leaves none out.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::index::Run;
+use super::reading::Reader;
+use super::{Catalog, Unavailable};
+use crate::bounds::page_len;
+use crate::tasks::Record;
+use crate::types::TaskId;
+use crate::{Answer, Query, TaskRange, TaskSearch, TaskStage};
+
+/// A query for a page of tasks.
+pub(super) struct Listing {
+    search: TaskSearch,
+    range: TaskRange,
+    limit: u32,
+    /// True if the answer has no place at which to continue, so that an empty page is the end.
+    is_plain: bool,
+}
+
+impl Listing {
+    pub(super) fn of(query: &Query) -> Option<Self> {
+        let (search, range, limit, is_plain) = match *query {
+            Query::Tasks { after, limit } => (TaskSearch::default(), TaskRange::After(after), limit, true),
+            Query::NewestTasks { before, limit } => (TaskSearch::default(), TaskRange::Before(before), limit, true),
+            Query::FindTasks { ref filter, range, limit } => (TaskSearch::new(filter.clone()), range, limit, false),
+            Query::SearchTasks { ref search, range, limit } => (TaskSearch::clone(search), range, limit, false),
+            _ => return None,
+        };
+        Some(Self { search, range, limit, is_plain })
+    }
+
+    /// Returns true if archived tasks may belong into the page that the records in memory give.
+    pub(super) fn needs_archive(&self, catalog: &Catalog, from_memory: &Answer) -> bool {
+        let TaskSearch { filter, job, held, parent, .. } = &self.search;
+        if self.limit == 0 || job.is_some() || *held || matches!(from_memory, Answer::Refused(_)) {
+            return false;
+        }
+        if let Some(parent) = parent {
+            return catalog.bundle_of(*parent).is_some();
+        }
+        let has_stage = |stage: &TaskStage| catalog.index.count(*stage) > 0;
+        let end = match from_memory {
+            Answer::Tasks(tasks) if tasks.len() == page_len(self.limit) => tasks.last().map(|last| last.id),
+            Answer::Found { next, .. } => *next,
+            _ => None,
+        };
+        (filter.stages.is_empty() || filter.stages.iter().any(has_stage))
+            && catalog.index.runs(ids(self.range, end)).next().is_some()
+    }
+
+    pub(super) fn answer(mut self, reader: &mut Reader<'_>) -> Result<Answer, Unavailable> {
+        loop {
+            match (self.page(reader)?, self.is_plain) {
+                (Answer::Found { tasks, next: Some(last), .. }, true) if tasks.is_empty() => {
+                    self.range = if self.is_forward() { TaskRange::After(last) } else { TaskRange::Before(Some(last)) };
+                    reader.renew_budget();
+                }
+                (Answer::Found { tasks, .. }, true) => return Ok(Answer::Tasks(tasks)),
+                (answer, _) => return Ok(answer),
+            }
+        }
+    }
+
+    fn page(&self, reader: &mut Reader<'_>) -> Result<Answer, Unavailable> {
+        let Self { search, range, limit, .. } = self;
+        let Some(parent) = search.parent else {
+            let catalog = reader.state.catalog().clone();
+            let runs = catalog.index.runs(ids(*range, None)).filter(|run| self.may_meet(&catalog, run));
+            let end = self.load(reader, runs.flat_map(Run::ids))?;
+            return Ok(self.cut(reader.state.tasks.find(search, *range, *limit), end));
+        };
+        reader.load(parent, |_| true)?;
+        reader.renew_budget();
+        let wanted = ids(*range, None);
+        let children: Vec<TaskId> = reader.children.iter().copied().filter(|child| wanted.contains(child)).collect();
+        let end = self.load(reader, children.iter().copied())?;
+        let records = children.iter().filter_map(|&child| Some((child, reader.state.tasks.records.get(&child)?)));
+        let found = search.filter.search(records.filter(|(_, stored)| self.meets(&stored.record())), *range, *limit);
+        Ok(self.cut(found, end))
+    }
+
+    /// Loads the first of these tasks that meet the conditions. Returns the last one that it has visited, if there are
+    /// more.
+    fn load(
+        &self,
+        reader: &mut Reader<'_>,
+        mut tasks: impl DoubleEndedIterator<Item = TaskId>,
+    ) -> Result<Option<TaskId>, Unavailable> {
+        let (mut last, mut found) = (None, 0);
+        while let Some(task) = if self.is_forward() { tasks.next() } else { tasks.next_back() } {
+            if found >= page_len(self.limit) || reader.has_read_enough() {
+                return Ok(last);
+            }
+            match reader.load(task, |record| self.meets(record)) {
+                Ok(is_loaded) => found += usize::from(is_loaded),
+                Err(unavailable) => return last.map(Some).ok_or(unavailable),
+            }
+            last = Some(task);
+        }
+        Ok(None)
+    }
+
+    /// Ends a page after this task, because the archived tasks beyond it were not loaded.
+    fn cut(&self, found: Answer, end: Option<TaskId>) -> Answer {
+        let (Answer::Found { mut tasks, tenants, next }, Some(end)) = (found.clone(), end) else { return found };
+        let covered = ids(self.range, Some(end));
+        tasks.retain(|task| covered.contains(&task.id));
+        let tenants: BTreeMap<_, _> = tenants.into_iter().filter(|(task, _)| covered.contains(task)).collect();
+        Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
+    }
+
+    fn may_meet(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
+        let stages = &self.search.filter.stages;
+        // The failed child of an old workflow needs no attention. It is found through its parent.
+        let is_listed = |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead();
+        (stages.is_empty() || stages.contains(&place.stage))
+            && catalog.bundle(place.bundle).is_some_and(|bundle| is_listed(bundle) && bundle.may_meet(&self.search))
+    }
+
+    fn meets(&self, record: &Record) -> bool {
+        let TaskSearch { filter, prefix, schedule, roots, .. } = &self.search;
+        filter.accepts(record.submitted(), &record.spec().kind)
+            && (filter.stages.is_empty() || filter.stages.contains(&record.state().stage()))
+            && record.spec().kind.starts_with(prefix.as_str())
+            && schedule.as_deref().is_none_or(|name| record.schedule() == Some(name))
+            && !(*roots && record.options.is_child())
+    }
+
+    fn is_forward(&self) -> bool {
+        matches!(self.range, TaskRange::After(_))
+    }
+}
+
+/// Returns the ids from the beginning of a range to this task, or to the end of the range.
+fn ids(range: TaskRange, end: Option<TaskId>) -> RangeInclusive<TaskId> {
+    let (least, greatest) = (TaskId(0), TaskId(u64::MAX));
+    match range {
+        TaskRange::After(after) => TaskId(after.0.saturating_add(1))..=end.unwrap_or(greatest),
+        TaskRange::Before(before) => {
+            end.unwrap_or(least)..=before.map_or(greatest, |it| TaskId(it.0.saturating_sub(1)))
+        }
+    }
+}

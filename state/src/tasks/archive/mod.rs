@@ -1,0 +1,112 @@
+//! The archive: finished tasks that have moved from memory to the disks of the nodes.
+//!
+//! A record leaves its tables as encoded frames, which are collected in a **bundle**. A full bundle is sealed, and every
+//! node writes it to a file. The frames stay in the state, and so in its snapshots, until the log says that a quorum
+//! has the file. After that, the state knows only which tasks the bundle has and how they have ended.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `catalog`, `bundle`, `index` | the bundles, and the bundle of each task |
+//! | `eviction` | which records are archived, and when |
+//! | `removal` | when tasks leave the archive |
+//! | `keys` | the idempotency keys of archived tasks |
+//! | `reading`, `listing` | the answers to queries about archived tasks |
+//! | `image` | the archive in a snapshot |
+//!
+//! # Invariants
+//!
+//! * A task has a record or a place in the index, never both.
+//! * The frames of a bundle leave the state only through [`ArchiveCommand::Stored`], or with their tasks (A1 in
+//!   `docs/internals/rules.md`).
+//! * No command reads a file. The rules for archived tasks use only the index.
+
+mod bundle;
+mod catalog;
+mod eviction;
+mod image;
+mod index;
+mod keys;
+mod listing;
+mod reading;
+mod removal;
+mod types;
+
+pub use self::bundle::Bundle;
+pub use self::catalog::Catalog;
+pub(crate) use self::eviction::Pressure;
+pub(crate) use self::image::ArchiveItem;
+use self::keys::ArchivedKeys;
+pub use self::reading::{ArchiveRead, Files, Unavailable};
+pub use self::types::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, FileName, FilePart, Frame};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::{State, TaskStage, earliest};
+
+/// The archive, as far as the replicated state knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::tasks) struct Archive {
+    catalog: Catalog,
+    keys: ArchivedKeys,
+    /// The tasks that the present command has taken out of their tables. It is empty between commands.
+    leaving: Vec<bundle::Entrant>,
+}
+
+impl Archive {
+    pub(in crate::tasks) fn has(&self, task: TaskId) -> bool {
+        self.stage(task).is_some()
+    }
+
+    pub(in crate::tasks) fn stage(&self, task: TaskId) -> Option<TaskStage> {
+        self.catalog.index.get(task).map(|place| place.stage)
+    }
+
+    /// Returns the number of archived tasks that have ended in this stage.
+    pub(in crate::tasks) fn count(&self, stage: TaskStage) -> u64 {
+        self.catalog.index.count(stage)
+    }
+
+    /// Returns the memory that the archive takes, in bytes.
+    pub(in crate::tasks) fn bytes(&self) -> u64 {
+        self.catalog.memory_bytes() + self.keys.bytes()
+    }
+
+    /// Returns the hash of the archive. It is zero if there is none, as in builds without an archive.
+    pub(in crate::tasks) fn digest(&self) -> u64 {
+        self.catalog.digest().wrapping_add(self.keys.digest())
+    }
+
+    /// Returns the time at which a bundle or a key has something to do.
+    pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
+        earliest([self.catalog.next_time(), self.keys.next_time()])
+    }
+}
+
+impl Tasks {
+    /// Returns the stage of a task that has a record or is archived.
+    pub(in crate::tasks) fn known_stage(&self, task: TaskId) -> Option<TaskStage> {
+        self.stage(task).or_else(|| self.archive.stage(task))
+    }
+
+    pub(crate) fn is_archived(&self, task: TaskId) -> bool {
+        self.archive.has(task)
+    }
+
+    pub(crate) fn change_archive(&mut self, command: ArchiveCommand) {
+        match command {
+            ArchiveCommand::Configure(settings) => self.archive.catalog.edit_head(|head| head.settings = settings),
+            ArchiveCommand::Stored { through } => self.archive.catalog.release(through),
+        }
+    }
+}
+
+impl State {
+    /// Returns the bundles of the archive. A copy is cheap.
+    #[must_use]
+    pub fn catalog(&self) -> &Catalog {
+        &self.tasks.archive.catalog
+    }
+
+    pub(crate) fn archive_stats(&self) -> ArchiveStats {
+        ArchiveStats { memory_bytes: self.tasks.archive.bytes(), ..self.catalog().stats(self.time) }
+    }
+}

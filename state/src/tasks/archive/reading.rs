@@ -1,0 +1,234 @@
+//! Queries about archived tasks.
+//!
+//! The replica takes a cheap copy of the tasks, and another thread reads the files. That thread puts the archived
+//! records back into its copy and asks the copy. So the same code answers for a task in memory and in the archive.
+//!
+//! # Invariants
+//!
+//! * An answer is about the state at the time of the copy.
+//! * A task whose time has passed is not shown, although its file may exist for a little longer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::listing::Listing;
+use super::{ArchiveItem, Catalog, FileName};
+use crate::bounds::MAX_PAGE;
+use crate::image::Item;
+use crate::tasks::{Record, Tasks};
+use crate::types::TaskId;
+use crate::{Answer, PackedOptions, Query, State, wire};
+
+/// The files of the archive.
+pub trait Files {
+    /// Returns the frames of a task in their order. There are none if the task is lost.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`] if the file cannot be read now.
+    fn frames(&mut self, file: FileName, task: TaskId) -> Result<Vec<Bytes>, Unavailable>;
+}
+
+/// A file that a read needs, and that this node must fetch first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unavailable(pub FileName);
+
+/// A query whose answer needs the archive, with a copy of the tasks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ArchiveRead {
+    state: Box<State>,
+    query: Query,
+}
+
+/// A copy of the tasks into which archived ones are loaded.
+pub(super) struct Reader<'a> {
+    pub(super) state: State,
+    files: &'a mut dyn Files,
+    /// The frames of the bundles that are not stored yet, as far as they were needed.
+    unstored: BTreeMap<u64, BTreeMap<TaskId, Vec<Bytes>>>,
+    /// The children of the loaded tasks.
+    pub(super) children: BTreeSet<TaskId>,
+    /// The loaded tasks whose `keep` time has passed.
+    past_keep: BTreeSet<TaskId>,
+    /// The size of the frames that were read.
+    bytes: usize,
+}
+
+impl State {
+    /// Returns the read that answers a query, if the answer from memory lacks archived tasks.
+    #[must_use]
+    pub fn archive_read(&self, query: &Query, from_memory: &Answer) -> Option<ArchiveRead> {
+        if self.catalog().index.is_empty() {
+            return None;
+        }
+        let is_needed = match (query, Listing::of(query)) {
+            (Query::ArchiveFile { .. }, _) => true,
+            (_, Some(listing)) => listing.needs_archive(self.catalog(), from_memory),
+            _ => self.tasks.named_by(query).any(|task| self.tasks.is_archived(task)),
+        };
+        is_needed.then(|| {
+            let state = Self { time: self.time, version: self.version, tasks: self.tasks.clone(), ..Self::default() };
+            ArchiveRead { state: Box::new(state), query: query.clone() }
+        })
+    }
+}
+
+impl ArchiveRead {
+    /// Returns the query.
+    #[must_use]
+    pub fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// Returns the bundles at the time of the query.
+    #[must_use]
+    pub fn catalog(&self) -> &Catalog {
+        self.state.catalog()
+    }
+
+    /// Answers a query about tasks.
+    ///
+    /// # Errors
+    ///
+    /// [`Unavailable`] names a file that is needed. The read can be repeated when that is there.
+    pub fn answer(&self, files: &mut dyn Files) -> Result<Answer, Unavailable> {
+        let (unstored, children, past_keep) = Default::default();
+        let mut reader = Reader { state: State::clone(&self.state), files, unstored, children, past_keep, bytes: 0 };
+        if let Some(listing) = Listing::of(&self.query) {
+            return listing.answer(&mut reader);
+        }
+        let mut loaded = 0;
+        for task in self.state.tasks.named_by(&self.query) {
+            match reader.load(task, |_| true) {
+                Err(unavailable) if loaded == 0 => return Err(unavailable),
+                Err(_) => break,
+                Ok(_) => loaded += 1,
+            }
+            if reader.has_read_enough() {
+                break;
+            }
+        }
+        let mut query = self.query.clone();
+        if let Query::Details(tasks, _) | Query::Describe { tasks, .. } = &mut query {
+            tasks.truncate(loaded);
+        }
+        let answer = reader.state.query(&query);
+        Ok(reader.completed(answer))
+    }
+}
+
+impl Reader<'_> {
+    /// Puts a task back among the records, if it is archived, visible and wanted. Returns true if it has done so.
+    pub(super) fn load(&mut self, task: TaskId, is_wanted: impl Fn(&Record) -> bool) -> Result<bool, Unavailable> {
+        if self.state.tasks.records.contains_key(&task) {
+            return Ok(false);
+        }
+        let frames = self.frames(task)?;
+        self.bytes += frames.iter().map(Bytes::len).sum::<usize>();
+        let mut items = frames.iter().map_while(|frame| wire::decode::<Item>(frame, wire::MAX_ENCODED).ok());
+        let record = record_from(&mut items).filter(|record| record.id() == task && record.state().is_final());
+        let Some(record) = record.filter(|record| is_wanted(record) && self.is_visible(record)) else {
+            return Ok(false);
+        };
+        if self.is_past_keep(&record) {
+            self.past_keep.insert(task);
+        }
+        let tasks = &mut self.state.tasks;
+        tasks.records.add(record);
+        for item in items {
+            match item {
+                Item::Archive(ArchiveItem::Children(children)) => self.children.extend(children),
+                Item::Workflow(step) => tasks.load_step(step),
+                Item::Runner(..) | Item::Notes(..) => drop(tasks.restore_row(item)),
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns true if one answer has no room for more.
+    pub(super) fn has_read_enough(&self) -> bool {
+        self.bytes >= READ_MAX
+    }
+
+    /// Lets a read go on that has found nothing to show so far.
+    pub(super) fn renew_budget(&mut self) {
+        self.bytes = 0;
+    }
+
+    fn frames(&mut self, task: TaskId) -> Result<Vec<Bytes>, Unavailable> {
+        let catalog = self.state.catalog();
+        let Some(bundle) = catalog.bundle_of(task) else { return Ok(Vec::new()) };
+        let Some(frames) = catalog.frames_of(bundle.number) else {
+            return bundle.file().map_or(Ok(Vec::new()), |file| self.files.frames(file, task));
+        };
+        let by_task = self.unstored.entry(bundle.number).or_insert_with(|| {
+            let mut by_task = BTreeMap::<TaskId, Vec<Bytes>>::new();
+            frames.for_each(|frame| by_task.entry(frame.task).or_default().push(frame.bytes.clone()));
+            by_task
+        });
+        Ok(by_task.get(&task).cloned().unwrap_or_default())
+    }
+
+    fn is_past_keep(&self, record: &Record) -> bool {
+        let of_bundle = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
+        // A child lasts as long as its parent.
+        let keep_until = if record.options.is_child() { of_bundle() } else { record.end() };
+        keep_until <= Some(self.state.time) && !self.state.tasks.pins.has(record.id())
+    }
+
+    fn is_visible(&self, record: &Record) -> bool {
+        let catalog = self.state.catalog();
+        let has_default_keep = catalog.bundle_of(record.id()).is_some_and(|bundle| !bundle.has_chosen_keep());
+        let is_young = record.ended().is_some_and(|ended| self.state.time < ended + catalog.settings().retention);
+        !self.is_past_keep(record) || (has_default_keep && is_young)
+    }
+
+    /// Adds the facts that only the archive knows.
+    fn completed(&self, mut answer: Answer) -> Answer {
+        let Answer::Details(found) = &mut answer else { return answer };
+        for details in found.iter_mut().flatten() {
+            let Some(place) = self.state.catalog().index.get(details.task) else { continue };
+            details.is_archived = true;
+            details.is_past_keep = self.past_keep.contains(&details.task);
+            details.is_acknowledged = place.is_acknowledged && !self.state.tasks.pins.has(details.task);
+            details.lingers_until = None;
+        }
+        answer
+    }
+}
+
+impl Tasks {
+    /// Returns the tasks whose records a query reads, unless it is a list.
+    fn named_by<'a>(&self, query: &'a Query) -> impl Iterator<Item = TaskId> + use<'a> {
+        let holder = |key: &str| self.records.once_keys().get(key).copied();
+        let (one, several): (_, &[TaskId]) = match query {
+            Query::Task(task) | Query::Await(task) | Query::Runners(task) => (Some(*task), &[]),
+            Query::Steps(query) => (Some(query.task), &[]),
+            Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
+            Query::TaskWithKey(key) => (holder(key), &[]),
+            Query::NewestWithKey(key) => {
+                (holder(key).filter(|task| self.is_archived(*task)).or_else(|| self.newest_with_key(key)), &[])
+            }
+            _ => (None, &[]),
+        };
+        one.into_iter().chain(several.iter().copied().take(MAX_PAGE))
+    }
+}
+
+/// Takes the record of a task from its first frames.
+fn record_from(items: &mut impl Iterator<Item = Item>) -> Option<Record> {
+    let (payload, item) = match items.next()? {
+        Item::Payload(payload) => (Some(payload), items.next()?),
+        item => (None, item),
+    };
+    match item {
+        Item::Task(record) => Record::restored(record, PackedOptions::default(), payload),
+        Item::TaskWith(record, options) => Record::restored(record, options, payload),
+        _ => None,
+    }
+}
+
+/// The size of the frames after which one answer loads no further tasks, in bytes.
+const READ_MAX: usize = 2 << 20;

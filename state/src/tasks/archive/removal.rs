@@ -1,0 +1,105 @@
+//! The ways out of the archive: the end of a term, the limits of age and size, and the orders of operators.
+//!
+//! # Invariants
+//!
+//! * No limit removes a task within its `keep` time, or one whose result another task depends on (A3 in
+//!   `docs/internals/rules.md`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::index::Run;
+use crate::bounds::{MAX_FORGOTTEN, Quota, check_size};
+use crate::tasks::Tasks;
+use crate::types::{ClusterTime, TaskId};
+use crate::{Answer, Refused};
+
+impl Tasks {
+    /// Returns the time at which old results must go, because their index is too large for the quota.
+    pub(crate) fn next_index_trim(&self, quota: Quota) -> Option<ClusterTime> {
+        self.archive.catalog.next_to_shrink_index(quota).map(|_| ClusterTime(0))
+    }
+
+    /// Does a portion of the work on bundles and keys that is due at `time`.
+    pub(crate) fn tend_archive(&mut self, time: ClusterTime, quota: Quota) {
+        self.expire_archived_keys(time);
+        let due = |next: Option<(ClusterTime, u64)>| next.filter(|(due, _)| *due <= time).map(|(_, number)| number);
+        for _ in 0..BUNDLES_AT_ONCE {
+            let catalog = &mut self.archive.catalog;
+            if let Some(number) = due(catalog.guaranteed.get_min().copied()) {
+                self.end_guarantee(number, time);
+            } else if let Some(number) = due(catalog.next_removal()).or(catalog.next_to_shrink_index(quota)) {
+                let last_end = catalog.bundles[&number].last_end;
+                if time < last_end + catalog.settings().retention {
+                    catalog.edit_head(|head| head.trimmed_until = head.trimmed_until.max(Some(last_end)));
+                }
+                self.remove_bundle(number);
+            } else if let Some(number) = due(catalog.next_seal()) {
+                catalog.seal(number, time);
+            } else {
+                break;
+            }
+        }
+    }
+
+    /// Handles a bundle whose `keep` time has ended.
+    fn end_guarantee(&mut self, number: u64, now: ClusterTime) {
+        let catalog = &mut self.archive.catalog;
+        let bundle = &catalog.bundles[&number];
+        let is_retained = !bundle.has_chosen_keep() && now < bundle.last_end + catalog.settings().retention;
+        let is_here = |task| catalog.index.get(task).is_some_and(|place| place.bundle == number);
+        let is_pinned = self.pins.pinned_among(bundle.ids.0..=bundle.ids.1).any(is_here);
+        match (is_pinned, is_retained) {
+            (false, false) => self.remove_bundle(number),
+            (false, true) => catalog.edit(number, |bundle| bundle.is_guaranteed = false),
+            (true, _) => {
+                catalog.edit(number, |bundle| bundle.term.keep_until = now + PIN_REVIEW);
+                if !is_retained {
+                    let tasks = catalog.runs_of(number).into_iter().flat_map(Run::ids);
+                    self.remove_unpinned(tasks.collect());
+                }
+            }
+        }
+    }
+
+    fn remove_bundle(&mut self, number: u64) {
+        let catalog = &mut self.archive.catalog;
+        catalog.remove(catalog.runs_of(number));
+        // Only a damaged snapshot can have counted tasks that the index lacks.
+        if catalog.bundles.contains_key(&number) {
+            catalog.take(number);
+            catalog.frames.remove(&number);
+        }
+    }
+
+    /// Guarantees the bundle of a task, because a new task depends on its result.
+    pub(in crate::tasks) fn guarantee_archived(&mut self, task: TaskId, now: ClusterTime) {
+        let catalog = &mut self.archive.catalog;
+        if let Some(number) = catalog.bundle_of(task).filter(|bundle| !bundle.is_guaranteed).map(|bundle| bundle.number)
+        {
+            catalog.edit(number, |bundle| (bundle.is_guaranteed, bundle.term.keep_until) = (true, now + PIN_REVIEW));
+        }
+    }
+
+    /// Removes those of these tasks that are archived, for an operator. Answers with their number.
+    pub(crate) fn remove_archived(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
+        check_size(tasks.len(), MAX_FORGOTTEN)?;
+        Ok(Answer::Count(self.remove_unpinned(tasks.iter().copied().collect())))
+    }
+
+    /// Removes archived tasks with their keys, unless a task depends on them. Returns their number.
+    pub(in crate::tasks) fn remove_unpinned(&mut self, tasks: BTreeSet<TaskId>) -> u64 {
+        let run_of = |task| self.archive.catalog.index.get(task).map(|place| Run::of(task, place));
+        let runs: Vec<Run> = tasks.into_iter().filter(|task| !self.pins.has(*task)).filter_map(run_of).collect();
+        runs.iter().for_each(|run| self.free_archived_key(run.first));
+        let count = runs.len() as u64;
+        self.archive.catalog.remove(runs);
+        count
+    }
+}
+
+/// The number of bundles that one `Expire` seals or removes.
+const BUNDLES_AT_ONCE: usize = 16;
+
+/// The time for which the guarantee of a bundle is extended while a task depends on one of its results.
+const PIN_REVIEW: Duration = Duration::from_secs(60);

@@ -1,0 +1,338 @@
+//! Archived tasks (A1, A3): readers get the same answers as from memory, and the rules for ended tasks still hold.
+
+use std::collections::BTreeMap;
+
+use state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, FileName, Files, Unavailable};
+use state::bounds::Quota;
+use state::dice::Dice;
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// A state, and the files that its nodes have written.
+struct Archived {
+    world: World,
+    disk: Disk,
+}
+
+#[derive(Default)]
+struct Disk(BTreeMap<(u64, TaskId), Vec<Bytes>>);
+
+impl Files for Disk {
+    fn frames(&mut self, file: FileName, task: TaskId) -> Result<Vec<Bytes>, Unavailable> {
+        self.0.get(&(file.bundle, task)).cloned().ok_or(Unavailable(file))
+    }
+}
+
+impl Archived {
+    fn new(mode: ArchiveMode) -> Self {
+        let mut this = Self { world: World::with_version(Version::NEWEST), disk: Disk::default() };
+        this.configure(mode, 1 << 30);
+        this
+    }
+
+    fn configure(&mut self, mode: ArchiveMode, bytes: u64) {
+        let settings = ArchiveSettings { mode, retention: 7 * DAY, bytes };
+        self.world.apply(Command::Archive(ArchiveCommand::Configure(settings)));
+    }
+
+    /// Lets time pass. The nodes write the sealed bundles, and the sessions of the test are replaced.
+    fn pass(&mut self, span: Duration) {
+        self.world.pass(span);
+        self.world.pass(SECOND);
+        self.world.reload();
+        let catalog = self.world.state.catalog().clone();
+        for bundle in catalog.bundles_from(0).filter(|bundle| bundle.file().is_some()) {
+            for frame in catalog.frames_of(bundle.number()).into_iter().flatten() {
+                self.disk.0.entry((bundle.number(), frame.task)).or_default().push(frame.bytes.clone());
+            }
+        }
+        self.world.apply(Command::Archive(ArchiveCommand::Stored { through: catalog.sealed_through() }));
+        self.world.reload();
+        self.world.replace_client();
+        self.world.worker = self.world.offer(1, &["a", "b"]);
+    }
+
+    fn run(&mut self, spec: TaskSpec, output: impl Into<Bytes>) -> TaskId {
+        let id = self.world.submit(spec);
+        let fence = self.world.assign(id, 1);
+        self.world.finish(id, fence, Outcome::done(output));
+        id
+    }
+
+    /// Answers a query as a replica does.
+    fn ask(&mut self, query: &Query) -> Answer {
+        let from_memory = self.world.state.query(query);
+        let read = self.world.state.archive_read(query, &from_memory);
+        let mut answer = read.map_or(from_memory, |read| read.answer(&mut self.disk).unwrap());
+        if let Answer::Details(found) = &mut answer {
+            found.iter_mut().flatten().for_each(|details| details.is_archived = false);
+        }
+        answer
+    }
+
+    fn has(&mut self, task: TaskId) -> bool {
+        matches!(self.ask(&Query::Task(task)), Answer::Task(_))
+    }
+
+    fn stats(&self) -> ArchiveStats {
+        self.world.state.query(&Query::Archive).try_into().unwrap()
+    }
+
+    /// Returns all tasks that a search finds, page by page.
+    fn search(&mut self, search: &TaskSearch, is_forward: bool, limit: u32) -> Vec<TaskView> {
+        let (mut all, mut last) = (Vec::new(), None);
+        loop {
+            let range = if is_forward { TaskRange::After(last.unwrap_or_default()) } else { TaskRange::Before(last) };
+            let query = Query::SearchTasks { search: Box::new(search.clone()), range, limit };
+            let Answer::Found { tasks, next, .. } = self.ask(&query) else { panic!("it is a valid search") };
+            all.extend(tasks);
+            if next.is_none() {
+                return all;
+            }
+            last = next;
+        }
+    }
+}
+
+fn with_key(key: &str) -> TaskSpec {
+    TaskSpec { once_key: Some(key.into()), ..task() }
+}
+
+/// Runs a workflow with one step and two children, of which the second fails.
+fn workflow(world: &mut World) -> (TaskId, Vec<TaskId>) {
+    let live = world.start();
+    world.store(live, "quote");
+    let children = world.spawn(live, 2);
+    for (&child, outcome) in children.iter().zip([done("packed"), failed("no", false)]) {
+        let fence = world.assign(child, 1);
+        world.finish(child, fence, outcome);
+    }
+    world.finish(live.0, live.1, done("shipped"));
+    (live.0, children)
+}
+
+#[test]
+fn every_query_has_the_same_answer_from_the_archive() {
+    for seed in 0..6 {
+        let (mut dice, mut it) = (Dice(seed), Archived::new(ArchiveMode::On));
+        let (parent, _) = workflow(&mut it.world);
+        for number in 0..25 {
+            let keep = if dice.below(3) == 0 { DAY } else { task().keep };
+            let spec =
+                TaskSpec { kind: ["a", "b"][dice.below(2) as usize].into(), keep, ..with_key(&format!("k{number}")) };
+            match dice.below(6) {
+                0 => drop(it.world.submit(spec)),
+                1 => {
+                    let id = it.world.submit(spec);
+                    it.world.cancel(id);
+                }
+                2 => drop(it.run(spec, vec![7; 600_000])),
+                _ => drop(it.run(spec, "small")),
+            }
+        }
+        let answers = |it: &mut Archived| {
+            let mut single = vec![Query::Cancelled];
+            for id in (0..31).map(TaskId) {
+                let key = format!("k{}", id.0);
+                single.extend([Query::Task(id), Query::Runners(id), Query::Steps(StepQuery::new(id))]);
+                single.extend(
+                    [TaskPart::Row, TaskPart::View, TaskPart::Input].map(|part| Query::Details(vec![id], part)),
+                );
+                single.extend([Query::TaskWithKey(key.clone()), Query::NewestWithKey(key)]);
+                single
+                    .extend([Query::Tasks { after: id, limit: 1 }, Query::NewestTasks { before: Some(id), limit: 1 }]);
+            }
+            let filter = |stages, kind: Option<&str>| TaskFilter { stages, kind: kind.map(Into::into), since: None };
+            let searches = [
+                TaskSearch::default(),
+                TaskSearch::new(filter(vec![TaskStage::Cancelled, TaskStage::Failed], None)),
+                TaskSearch::new(filter(Vec::new(), Some("b"))),
+                with_fields!(TaskSearch { parent: Some(parent), ..TaskSearch::default() }),
+                with_fields!(TaskSearch { roots: true, prefix: "a".into(), ..TaskSearch::default() }),
+            ];
+            let ways = [(true, 1), (false, 3), (true, 1_000), (false, 1_000)];
+            let lists: Vec<_> =
+                searches.iter().flat_map(|search| ways.map(|way| it.search(search, way.0, way.1))).collect();
+            (
+                single.into_iter().map(|query| (it.ask(&query), query)).collect::<Vec<_>>(),
+                lists,
+                it.world.summary().done,
+            )
+        };
+        let before = answers(&mut it);
+        it.configure(ArchiveMode::Eager, 1 << 30);
+        it.world.pass(Duration::ZERO);
+        assert!(it.world.state.task_stage(parent).is_none() && it.stats().tasks > 10, "seed {seed}");
+        for _ in ["before the files exist", "from the files"] {
+            let after = answers(&mut it);
+            for ((old, query), (new, _)) in before.0.iter().zip(&after.0) {
+                assert!(
+                    without_hints(old) == without_hints(new),
+                    "seed {seed}, {query:?}: {:.2000}",
+                    format!("{old:?} {new:?}")
+                );
+            }
+            assert!((&before.1, before.2) == (&after.1, after.2), "seed {seed}");
+            it.pass(SECOND);
+        }
+        assert!(it.stats().memory_bytes < 20_000, "the results have left memory");
+    }
+}
+
+/// Removes what only concerns live work: the copy of a child that saves a worker a request, and what a replay needs.
+fn without_hints(answer: &Answer) -> Answer {
+    let mut answer = answer.clone();
+    match &mut answer {
+        Answer::Steps(page) => page.steps.iter_mut().for_each(|step| step.only_child = None),
+        Answer::Details(found) => found.iter_mut().flatten().for_each(|details| details.lingers_until = None),
+        _ => {}
+    }
+    answer
+}
+
+#[test]
+fn a_default_keep_is_followed_by_the_retention_and_a_chosen_one_is_not() {
+    for mode in [ArchiveMode::On, ArchiveMode::Eager] {
+        let mut it = Archived::new(mode);
+        let default = it.run(with_key("order"), "1");
+        let chosen = it.run(TaskSpec { keep: 30 * MINUTE, ..task() }, "2");
+        let (parent, children) = workflow(&mut it.world);
+        it.pass(29 * MINUTE);
+        assert!(it.has(chosen) && !it.world.submit_all(vec![with_key("order")])[0].fresh);
+        it.pass(MINUTE);
+        assert!(!it.has(chosen) && it.world.state.catalog().bundle_of(chosen).is_none());
+        it.pass(31 * MINUTE);
+        assert!(it.world.submit_all(vec![with_key("order")])[0].fresh, "the key has expired with the `keep` time");
+        it.pass(6 * DAY);
+        assert!([default, parent, children[0], children[1]].into_iter().all(|task| it.has(task)), "{mode:?}");
+        let Answer::Details(found) = it.ask(&Query::Details(vec![default], TaskPart::Brief)) else {
+            panic!("no details")
+        };
+        assert!(found[0].as_ref().unwrap().is_past_keep);
+        let failed = TaskSearch::new(TaskFilter { stages: vec![TaskStage::Failed], ..TaskFilter::default() });
+        assert_eq!(it.search(&failed, true, 10), [], "an old child is no dead task that waits for a replay");
+        it.pass(DAY);
+        assert!(!it.has(default) && (it.stats().tasks, it.stats().bytes) == (0, 0));
+    }
+}
+
+#[test]
+fn the_size_limit_removes_only_tasks_whose_keep_has_passed() {
+    let mut it = Archived::new(ArchiveMode::Eager);
+    it.configure(ArchiveMode::Eager, 15_000);
+    let tasks = [(); 3].map(|()| (it.run(task(), vec![0; 10_000]), it.pass(10 * MINUTE)).0);
+    assert_eq!(tasks.map(|task| it.has(task)), [true; 3]);
+    it.pass(61 * MINUTE);
+    assert_eq!(tasks.map(|task| it.has(task)), [false, false, true]);
+    assert!(it.stats().trimmed_until.is_some());
+}
+
+#[test]
+fn a_task_can_depend_on_an_archived_one_and_keeps_its_result() {
+    let mut it = Archived::new(ArchiveMode::Eager);
+    let (good, bad) = (it.run(task(), "1"), it.world.submit(task()));
+    it.world.cancel(bad);
+    it.pass(SECOND);
+    it.pass(2 * DAY);
+    let after = |task| TaskPlan { after: [task].into(), ..TaskPlan::default() };
+    let [follower, doomed] = [good, bad].map(|first| it.world.submit_with(task(), after(first)));
+    it.configure(ArchiveMode::Eager, 0);
+    it.pass(8 * DAY);
+    assert!(it.world.state.is_queued(follower) && it.world.state.task_stage(doomed) == Some(TaskStage::Failed));
+    assert!(it.has(good));
+    assert_eq!(it.world.client(Operation::RemoveArchived(vec![good])), Answer::Count(0));
+    it.world.cancel(follower);
+    it.pass(2 * MINUTE);
+    it.pass(2 * MINUTE);
+    assert!(!it.has(good));
+}
+
+#[test]
+fn an_erasure_reaches_the_archive_and_frees_the_key() {
+    for is_stored in [false, true] {
+        let mut it = Archived::new(ArchiveMode::Eager);
+        let [erased, other] = ["erased", "other"].map(|key| it.run(with_key(key), "secret"));
+        if is_stored {
+            it.pass(SECOND)
+        } else {
+            it.world.pass(Duration::ZERO)
+        }
+        let cancel = Operation::Cancel { task: erased, reason: String::new() };
+        assert_eq!(it.world.client(cancel), Answer::Refused(Refused::Ended));
+        it.world.client(Operation::Erase(vec![erased]));
+        assert_eq!((it.has(erased), it.has(other), it.stats().tasks), (false, true, 1));
+        assert!(!it.world.state.image().any(|chunk| chunk.windows(6).any(|part| part == b"erased")));
+        assert!(it.world.submit_all(vec![with_key("erased")])[0].fresh);
+    }
+}
+
+#[test]
+fn finished_tasks_keep_their_share_and_a_stalled_archive_is_named() {
+    let mut it = Archived::new(ArchiveMode::On);
+    it.world.client(Operation::SetQuota(Quota(64 << 20)));
+    let result = Bytes::from(vec![7; 1 << 20]);
+    let first = it.run(task(), result.clone());
+    for _ in 0..12 {
+        it.run(task(), result.clone());
+        it.pass(SECOND);
+        assert!(it.world.state.bytes() < 9 << 20);
+    }
+    assert!(it.has(first) && it.world.state.task_stage(first).is_none());
+
+    // No node writes its files any more.
+    let submit = Operation::Submit(vec![TaskSpec::new("a", result.clone())]);
+    while !it.world.state.is_crowded(&submit) {
+        it.run(task(), result.clone());
+        it.world.pass(Duration::ZERO);
+    }
+    assert_eq!(it.stats().stalled_for, None, "a submission waits for a slow disk");
+    it.world.pass(11 * SECOND);
+    let Answer::Refused(Refused::Quota(why)) = it.world.client(submit.clone()) else { panic!("the cluster is full") };
+    assert!(why.contains("free disk space") && it.stats().stalled_for.is_some(), "{why}");
+    it.pass(SECOND);
+    it.pass(SECOND);
+    assert!(matches!(it.world.client(submit), Answer::Submitted(_)));
+}
+
+#[test]
+fn a_result_counts_for_the_quota_of_its_prefix_until_its_keep_ends() {
+    let mut it = Archived::new(ArchiveMode::Eager);
+    it.world.client(Operation::SetPrefixQuota { prefix: "a".into(), bytes: Some(10_000) });
+    let first = it.run(task(), vec![0; 20_000]);
+    it.pass(MINUTE);
+    assert_eq!(code_of(it.world.client(Operation::Submit(vec![task()]))), RefusalCode::PREFIX_QUOTA);
+    it.pass(60 * MINUTE);
+    it.world.submit(task());
+    assert!(it.has(first));
+}
+
+#[test]
+fn an_acknowledged_result_is_archived_and_not_deleted_when_memory_is_short() {
+    let mut it = Archived::new(ArchiveMode::On);
+    it.world.client(Operation::SetQuota(Quota(64 << 20)));
+    let tasks = [(); 40].map(|()| it.run(task(), vec![7; 1 << 20]));
+    it.world.client(Operation::Acknowledge(tasks.to_vec()));
+    (0..10).for_each(|_| it.pass(SECOND));
+    assert!(tasks.into_iter().all(|task| it.has(task)) && it.world.state.bytes() < 9 << 20);
+}
+
+#[test]
+fn old_results_give_way_before_their_index_fills_the_quota() {
+    let mut it = Archived::new(ArchiveMode::Eager);
+    let tasks = it.world.submit_all(vec![task(); 200]);
+    // Neighbours that end differently share no entry of the index.
+    for pair in tasks.chunks(2) {
+        it.world.cancel(pair[0].task);
+        let fence = it.world.assign(pair[1].task, 1);
+        it.world.finish(pair[1].task, fence, done(""));
+    }
+    it.pass(SECOND);
+    *it.world.state.parts_mut().quota = Quota(64 << 10);
+    it.world.pass(59 * MINUTE);
+    assert_eq!(it.stats().tasks, 200, "no limit applies within the `keep` time");
+    it.world.pass(MINUTE);
+    assert!(it.stats().tasks == 0 && it.stats().trimmed_until.is_some());
+}

@@ -1,0 +1,255 @@
+//! Tests of the archive on real disks (A1 to A3 in the rules). Each cluster has the smallest quota, so that a few large
+//! results push all earlier tasks out of memory.
+
+use std::fs;
+use std::path::PathBuf;
+
+use api::types::{ArchiveStatus, NewTask, ProblemCode, TaskState};
+use serde_json::Value;
+use tenure::{Client, TaskId, TaskSpec};
+
+use crate::command_line::{ask, err, out};
+use crate::support::{BINARY, TestCluster, command, shell, tenure};
+
+#[test]
+fn results_larger_than_the_quota_outlast_killed_masters_and_a_power_cut() {
+    let mut cluster = with_small_quota(TestCluster::heavy(|settings| settings.slots = 8));
+    let client = cluster.library();
+    let mut tasks = Vec::new();
+    for _ in 0..3 {
+        tasks.extend(run_large_tasks(&cluster, &client, 250));
+        let (master, _) = cluster.master_after(0);
+        cluster.processes.kill(master);
+        cluster.processes.restart(master).expect("it starts");
+    }
+    cluster.processes.kill_all();
+    (0..3).for_each(|index| cluster.processes.restart(index).expect("it starts"));
+    cluster.ready();
+
+    assert_results(&cluster, &tasks);
+    let status = cluster.answer(0);
+    assert_eq!(status.tasks.expect("it has counted").done, 750);
+    assert!(status.memory.expect("it is known").taken_bytes < QUOTA / 4);
+}
+
+#[test]
+fn readers_see_an_archived_workflow_as_they_saw_it_before() {
+    let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
+    let script = format!("'{BINARY}' step fetch -- echo fetched; '{BINARY}' step load -- echo loaded");
+    let submit = ["submit", "tenure.echo", "\"first\"", "--key=order-7", "-o", "name"];
+    let (keyed, workflow) = (succeeded(&cluster, &submit), cluster.submit_script(&script));
+    let signalled = cluster.submit(NewTask { kind: "later".into(), queue: true, ..NewTask::default() });
+    let signal = ["task", "signal", &signalled, "approval", "yes"];
+    succeeded(&cluster, &signal);
+    succeeded(&cluster, &["task", "cancel", &signalled]);
+    let reads = [
+        signal.to_vec(),
+        vec!["task", "wait", &workflow],
+        vec!["task", "wait", &keyed],
+        vec!["task", "get", &workflow, "-o", "json"],
+        vec!["task", "steps", &workflow, "-o", "json"],
+        vec!["task", "logs", &workflow],
+        vec!["task", "ls", "--key=order-7", "-o", "name"],
+        vec!["task", "ls", "--kind=exec", "--state=done", "-o", "name"],
+        submit.to_vec(),
+    ];
+    let read_all = || Vec::from_iter(reads.iter().map(|read| without_clock(&succeeded(&cluster, read))));
+    let before = read_all();
+
+    archive_earlier_tasks(&cluster);
+    assert_eq!(read_all(), before);
+    assert!(!ask(&cluster, &["task", "signal", &signalled, "approval", "no"]).status.success());
+    let dependent = cluster.submit(NewTask { after: vec![workflow.clone(), keyed.clone()], ..shell("true") });
+    assert_eq!(cluster.ended(&dependent).state, TaskState::Done);
+
+    succeeded(&cluster, &["task", "purge", "--ended", "--kind=tenure.echo"]);
+    assert_ne!(succeeded(&cluster, &submit), keyed, "the purge has freed the key");
+    assert_eq!(cluster.task(&workflow).state, TaskState::Done);
+}
+
+#[test]
+fn the_archive_outlives_damaged_files_and_all_voters() {
+    let mut cluster = with_small_quota(TestCluster::start());
+    let tasks = archive_earlier_tasks(&cluster);
+    cluster.until("every node has the files", || (1..3).all(|index| names(&cluster, index) == names(&cluster, 0)));
+
+    cluster.processes.kill_all();
+    files(&cluster, 0).iter().for_each(|file| fs::remove_file(file).expect("it exists"));
+    for file in files(&cluster, 1) {
+        let mut content = fs::read(&file).expect("it exists");
+        content.iter_mut().skip(1_000).step_by(50_000).for_each(|byte| *byte ^= 1);
+        fs::write(&file, content).expect("it is ours");
+    }
+    (0..3).for_each(|index| cluster.processes.restart(index).expect("it starts"));
+    cluster.ready();
+    assert_results(&cluster, &tasks);
+    cluster.until("the deleted files are back", || names(&cluster, 0) == names(&cluster, 2));
+
+    // A ready voter has the archive. The damaged copies go first, because no reader may have noticed them.
+    for index in [1, 0, 2] {
+        cluster.processes.wipe(index).expect("its data is there");
+        cluster.processes.restart(index).expect("it starts");
+        cluster.ready();
+    }
+    assert_results(&cluster, &tasks);
+}
+
+#[test]
+fn a_backup_contains_the_archive() {
+    let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
+    let tasks = archive_earlier_tasks(&cluster);
+    let file = cluster.processes.folder().join("backup").display().to_string();
+    succeeded(&cluster, &["backup", "save", &file]);
+    succeeded(&cluster, &["backup", "verify", &file]);
+
+    cluster.processes.wipe(0).expect("its data is there");
+    let data = format!("--data={}", cluster.processes.data_directory(0).display());
+    succeeded(&cluster, &["backup", "restore", &file, &data]);
+    cluster.processes.restart(0).expect("it starts");
+    cluster.ready();
+    let later = archive_earlier_tasks(&cluster);
+    assert_results(&cluster, &[tasks, later].concat());
+}
+
+#[test]
+fn only_its_own_team_reads_and_erases_an_archived_task() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let secret = directory.path().join("test.secret").display().to_string();
+    assert!(tenure(&["secret", "new", &secret], directory.path()).status.success());
+    let mut cluster = with_small_quota(TestCluster::with(|settings| {
+        (settings.nodes, settings.flags) = (1, vec![format!("--secret={secret}")]);
+    }));
+    let [own, other] = [("a/mail", ADDRESS), ("b/mail", "other")].map(|(kind, text)| {
+        let payload_text = Some(text.to_owned());
+        cluster.submit(NewTask { kind: kind.into(), payload_text, queue: true, ..NewTask::default() })
+    });
+    succeeded(&cluster, &["task", "cancel", &own, &other]);
+    for _ in 0..ENOUGH {
+        let payload_text = Some("x".repeat(LARGE));
+        cluster.ended(&cluster.submit(NewTask { kind: "tenure.echo".into(), payload_text, ..NewTask::default() }));
+    }
+    let has_address = |cluster: &TestCluster| {
+        files(cluster, 0).iter().flat_map(fs::read).any(|bytes| String::from_utf8_lossy(&bytes).contains(ADDRESS))
+    };
+    cluster.until("the task is in a file", || has_address(&cluster));
+    let token = succeeded(&cluster, &["token", "new", "a", "--role=operator", "--prefix=a/"]);
+    cluster.processes.restart_with_flags(0, &["--require-token"]).expect("it starts again");
+    cluster.ready();
+
+    let as_team = |words: &[&str]| {
+        let node = format!("--node={}", cluster.processes.http(0));
+        let answer = command(&[&node, "task"], directory.path()).args(words).env("TENURE_TOKEN", &token).output();
+        answer.expect("the binary is there")
+    };
+    assert!(out(&as_team(&["get", &own])).contains(ADDRESS));
+    assert!(!as_team(&["get", &other]).status.success());
+    assert_eq!(out(&as_team(&["ls", "--state=cancelled", "-o", "name"])), own);
+    assert_eq!(as_team(&["erase", &other]).status.code(), Some(77));
+    assert!(as_team(&["erase", &own]).status.success());
+    assert!(!has_address(&cluster) && !as_team(&["get", &own]).status.success());
+}
+
+#[test]
+fn disks_that_take_no_files_are_a_named_problem_and_cause_no_election() {
+    let cluster = with_small_quota(TestCluster::start());
+    let obstacles = [0, 1].map(|index| cluster.processes.data_directory(index).join("archive"));
+    obstacles.iter().for_each(|path| fs::write(path, "").expect("no task was archived yet"));
+    let epoch = cluster.answer(0).epoch;
+    let tasks = run_large_tasks(&cluster, &cluster.library(), ENOUGH);
+
+    cluster.until("the problem is named", || !cluster.problems(&ProblemCode::ArchiveStalled).is_empty());
+    assert_eq!([0, 2].map(|index| cluster.metric(index, "tenure_archive_failing")), [Some(1), Some(0)]);
+    assert_results(&cluster, &tasks);
+
+    fs::remove_file(&obstacles[0]).expect("it exists");
+    cluster.until("the tasks leave memory", || is_on_disk(&archive(&cluster)));
+    assert_eq!(cluster.problems(&ProblemCode::ArchiveStalled), Vec::<String>::new());
+    assert_results(&cluster, &tasks);
+    assert_eq!(cluster.answer(0).epoch, epoch);
+}
+
+fn with_small_quota(cluster: TestCluster) -> TestCluster {
+    succeeded(&cluster, &["quota", "64MiB"]);
+    cluster.until("the archive is on", || archive(&cluster).is_on);
+    cluster
+}
+
+/// Runs tasks until the ones before them are in files, and returns them with their results.
+fn archive_earlier_tasks(cluster: &TestCluster) -> Vec<(TaskId, String)> {
+    let before = archive(cluster).disk_bytes;
+    let tasks = run_large_tasks(cluster, &cluster.library(), ENOUGH);
+    cluster.until("tasks have left memory", || {
+        let archive = archive(cluster);
+        archive.disk_bytes > before && is_on_disk(&archive)
+    });
+    tasks
+}
+
+/// Runs tasks that each have a large result of their own, and returns them with those results.
+fn run_large_tasks(cluster: &TestCluster, client: &Client, count: usize) -> Vec<(TaskId, String)> {
+    let mut tasks = Vec::new();
+    for _ in 0..count / BATCH {
+        let texts = [(); BATCH].map(|()| format!("{:016x}", rand::random::<u64>()).repeat(LARGE / 16));
+        let specs = texts.iter().map(|text| TaskSpec::new("tenure.echo", text.clone())).collect();
+        for (submitted, text) in cluster.wait(client.submit_all(specs)).expect("none is refused").iter().zip(texts) {
+            cluster.wait(client.task(submitted.task).result()).expect("it ends");
+            tasks.push((submitted.task, text));
+        }
+    }
+    tasks
+}
+
+fn assert_results(cluster: &TestCluster, tasks: &[(TaskId, String)]) {
+    let client = cluster.library();
+    for (task, text) in tasks {
+        let result = cluster.wait(client.task(*task).result()).unwrap_or_else(|error| panic!("{task}: {error}"));
+        assert!(result == text.as_bytes(), "{task} has another result");
+    }
+}
+
+fn archive(cluster: &TestCluster) -> ArchiveStatus {
+    cluster.answer(0).archive.unwrap_or_default()
+}
+
+/// Returns true if most of the archived tasks take no memory. The newest bundle stays open for some minutes.
+fn is_on_disk(archive: &ArchiveStatus) -> bool {
+    archive.memory_bytes < archive.disk_bytes / 2 && archive.stalled_for_ms.is_none()
+}
+
+/// Returns the whole files in the archive of a node, in the order of their names.
+fn files(cluster: &TestCluster, index: usize) -> Vec<PathBuf> {
+    let entries = fs::read_dir(cluster.processes.data_directory(index).join("archive")).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(entries.map(|entry| entry.path()).filter(|path| !path.ends_with("draft")));
+    files.sort();
+    files
+}
+
+fn names(cluster: &TestCluster, index: usize) -> Vec<std::ffi::OsString> {
+    files(cluster, index).iter().filter_map(|path| Some(path.file_name()?.to_owned())).collect()
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn succeeded(cluster: &TestCluster, words: &[&str]) -> String {
+    let answer = ask(cluster, words);
+    assert!(answer.status.success(), "{words:?}: {}", err(&answer));
+    out(&answer)
+}
+
+/// Removes from a JSON document what depends on the time of the request.
+fn without_clock(output: &str) -> Value {
+    let mut document = serde_json::from_str(output).unwrap_or_else(|_| Value::from(output));
+    if let Value::Object(fields) = &mut document {
+        fields.retain(|name, _| !["time_ms", "now_ms", "revision"].contains(&name.as_str()));
+    }
+    document
+}
+
+const QUOTA: u64 = 64 << 20;
+
+/// The size of a result, and the number of such tasks that exceed the share of finished tasks by several bundles.
+const LARGE: usize = 100_000;
+const ENOUGH: usize = 200;
+
+const BATCH: usize = 10;
+
+const ADDRESS: &str = "jo@example.org";
