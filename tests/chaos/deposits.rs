@@ -115,7 +115,7 @@ fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_corre
         let runs: Vec<_> = runtime().block_on(stream::iter(first..first + seeds).map(run).buffered(5).collect());
         let (found, longest) = (runs.iter().filter(|run| run.0).count(), runs.iter().map(|run| run.1).max());
         println!("bug {bug:?}: {found} of {seeds} seeds find wrong deposits; the longest run took {longest:.0?}");
-        assert!(bug.is_empty() || found >= 9, "only {found} of {seeds} seeds find the bug `{bug}`");
+        assert!(bug.is_empty() || found >= 9, "only {found} of {seeds} seeds find the bug `{bug}`: {runs:?}");
     }
 }
 

@@ -48,6 +48,7 @@ pub(super) async fn run(
 async fn inject_all(target: &mut impl Target, mut schedule: Schedule) -> Result<(), StartError> {
     target.timeline().note_seed(schedule.seed);
     target.recover().await?;
+    sleep(WARM_UP).await;
     for round in &mut schedule {
         sleep(round.calm).await;
         target.timeline().note(&round);
@@ -60,5 +61,8 @@ async fn inject_all(target: &mut impl Target, mut schedule: Schedule) -> Result<
     sleep(schedule.time_left).await;
     Ok(())
 }
+
+/// The time for which the workload runs before the schedule begins. A fault shows bugs only while work is under way.
+const WARM_UP: Duration = Duration::from_secs(2);
 
 const LAST_CALL: Duration = Duration::from_secs(120);

@@ -30,10 +30,6 @@ impl Timeline {
         *lock(&self.seed) = Some(seed);
     }
 
-    pub(super) fn has_seed(&self) -> bool {
-        lock(&self.seed).is_some()
-    }
-
     /// Prints the timeline. The test harness shows it only if the test fails, by a panic or by returning an error.
     pub(super) fn print(&self) {
         let lines = lock(&self.lines);

@@ -1,7 +1,7 @@
 //! `tenure dev --control`: faults that a test in any language orders on stdin.
 //!
-//! Each line is one order, and gets one line of JSON on stdout when it is carried out: `{"ok":true}`, or
-//! `{"ok":false,"error":"…"}`. Only the process that has started `tenure dev` can write to its stdin.
+//! Each line is one order, and gets one line of JSON on stdout when it is carried out. It has `"ok":true`, or
+//! `"ok":false` and an `error`. Only the process that has started `tenure dev` can write to its stdin.
 
 use std::io::{BufRead as _, Read as _};
 
@@ -71,7 +71,12 @@ impl Order {
             ("resume", name) => node(name).map(Self::Resume),
             ("partition", groups) if groups.contains('|') => {
                 let groups = groups.split('|').map(|group| group.split_whitespace().map(node).collect());
-                groups.collect::<Result<_, _>>().map(Self::Partition)
+                let groups: Vec<Vec<usize>> = groups.collect::<Result<_, _>>()?;
+                let named = groups.concat();
+                match named.iter().enumerate().find(|(at, node)| named[..*at].contains(node)) {
+                    Some((_, node)) => Err(format!("n{} is named twice; a node can be in only one group", node + 1)),
+                    None => Ok(Self::Partition(groups)),
+                }
             }
             ("heal", "") => Ok(Self::Heal),
             ("recover", "") => Ok(Self::Recover),
@@ -117,7 +122,9 @@ mod tests {
     fn orders_name_existing_nodes() {
         assert_eq!(Order::parse("freeze n3", 3), Ok(Order::Pause(2)));
         assert_eq!(Order::parse("partition n1|n2  n3", 3), Ok(Order::Partition(vec![vec![0], vec![1, 2]])));
-        for line in ["kill", "kill n0", "kill n4", "kill n1 n2", "partition n1", "heal n1", "explode"] {
+        for line in
+            ["kill", "kill n0", "kill n4", "kill n1 n2", "partition n1", "partition n1 | n1", "heal n1", "explode"]
+        {
             assert!(Order::parse(line, 3).is_err(), "{line}");
         }
     }

@@ -41,18 +41,17 @@ impl TestCluster {
         self.crash(index);
     }
 
-    /// Restarts a node that was killed or shut down.
+    /// Starts a node again. A node that is running is shut down first.
     ///
     /// # Errors
     ///
     /// [`StartError`] if the node does not start.
-    ///
-    /// # Panics
-    ///
-    /// If the node is running.
     pub async fn restart(&mut self, index: usize) -> Result<(), StartError> {
-        assert!(self.members[index].runtime().is_none(), "node {index} is running");
         self.note("restart", index);
+        if self.members[index].runtime().is_some() {
+            self.members[index].shut_down(DRAIN).await;
+            self.crash(index);
+        }
         self.start_again(index).await
     }
 

@@ -192,6 +192,7 @@ fn runtime_settings(
         offer,
         gpu_ids,
         replace_after: REPLACE_AFTER,
+        archive: Default::default(),
         history: HistorySettings::default(),
         cron: api::cron::next,
         compaction: Compaction::default(),

@@ -212,11 +212,8 @@ impl TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
-        let is_failing = std::thread::panicking();
-        if is_failing || self.timeline.has_seed() || self.panic.get().is_some() {
-            self.timeline.print();
-        }
-        if let Some(panic) = self.panic.get().filter(|_| !is_failing) {
+        self.timeline.print();
+        if let Some(panic) = self.panic.get().filter(|_| !std::thread::panicking()) {
             panic!("{panic}");
         }
     }

@@ -83,8 +83,14 @@ impl ProcessCluster {
     }
 
     /// Waits until a running node is master, and returns its number. Cancellation safe.
+    ///
+    /// # Panics
+    ///
+    /// If there is none within the [timeout](ProcessBuilder::timeout), for example without a quorum.
     pub async fn master(&self) -> usize {
+        let deadline = tokio::time::Instant::now() + self.timeout;
         loop {
+            assert!(tokio::time::Instant::now() < deadline, "no node has become master within {:?}", self.timeout);
             for index in (0..self.nodes()).filter(|index| !self.processes.is_paused(*index)) {
                 let status = self.processes.status(index).await;
                 if status.is_some_and(|status| status.role == Role::Leader && status.master_is_fresh) {

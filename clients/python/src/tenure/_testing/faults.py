@@ -119,7 +119,8 @@ class Faults:
         count = len(self._dev.addresses)
         for node in nodes:
             if not isinstance(node, int):
-                raise TypeError(f"{node!r} is not the number of a node; a worker has its own methods, such as kill()")
+                hint = "n1 is number 0" if isinstance(node, str) else "a worker has its own methods, such as kill()"
+                raise TypeError(f"{node!r} is not the number of a node; {hint}")
             if not 0 <= node < count:
                 raise IndexError(f"there is no node {node}; with nodes={count}, the numbers are 0 to {count - 1}")
         return " ".join(f"n{node + 1}" for node in nodes)

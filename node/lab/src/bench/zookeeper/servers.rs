@@ -12,7 +12,7 @@ use super::reference::Ensemble;
 
 /// Three servers. Dropping them kills their processes.
 pub(super) enum Servers {
-    Tenure(Processes),
+    Tenure(Box<Processes>),
     Reference(Ensemble),
 }
 
@@ -27,7 +27,8 @@ pub(super) struct Roles {
 impl Servers {
     pub(super) async fn tenure() -> Result<Self, Diagnostic> {
         let zookeeper = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        Ok(Self::Tenure(Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, TIMEOUT).await?))
+        let processes = Processes::start(Settings { zookeeper, ..Settings::new("bench", 3)? }, TIMEOUT).await?;
+        Ok(Self::Tenure(Box::new(processes)))
     }
 
     pub(super) fn reference() -> Result<Self, Diagnostic> {

@@ -39,7 +39,7 @@ async fn application_code_and_its_tasks_die_with_their_node_and_start_with_it() 
     let main = move |node: TestNode| {
         let (alive, dropped) = oneshot::channel::<()>();
         report.send((node.index(), dropped)).unwrap();
-        async move { drop(tokio::spawn(std::future::pending::<()>().then(async |()| drop(alive)))) }
+        async move { drop(tokio::spawn(std::future::pending::<()>().map(|()| drop(alive)))) }
     };
     let mut cluster = TestCluster::builder().nodes(1).application(main).start().await.unwrap();
     let (index, mut dropped) = starts.recv().await.unwrap();
