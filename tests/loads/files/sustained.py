@@ -30,14 +30,20 @@ class Nodes(Tenure):
     def arguments(self, index: int, data: Path) -> list[str]:
         return [*super().arguments(index, data), "--slots=64", f"--profile={self.profile}"]
 
-    def restart(self, index: int) -> float:
-        """Kill a node, and return the seconds until it is ready again."""
+    def crash(self, index: int) -> None:
         self.processes[index].kill()
         self.processes[index].wait()
-        began, client = time.monotonic(), Client(self.http_ports[index])
         self.processes[index] = self.start(index, self.stack)
+
+    def restart(self, index: int) -> float:
+        """Kill a node, and return the seconds until it is ready again."""
+        self.crash(index)
+        began, client = time.monotonic(), Client(self.http_ports[index])
         wait_until("the node is ready", lambda: status(client).get("ready"))
         return time.monotonic() - began
+
+    def wait_until_ready(self) -> None:
+        wait_until("all nodes are ready", lambda: all(status(Client(port)).get("ready") for port in self.http_ports))
 
     def with_role(self, role: str) -> int:
         roles = [status(Client(port)).get("role") for port in self.http_ports]
@@ -93,13 +99,14 @@ def add_options(parser: ArgumentParser) -> None:
 
 def measure(options: Namespace) -> Iterator[dict[str, object]]:
     with Nodes(options.binary, options.profile) as cluster:
-        wait_until("all nodes are ready", lambda: all(status(Client(port)).get("ready") for port in cluster.http_ports))
+        cluster.wait_until_ready()
         restarts = {"without_tasks_s": restart_seconds(cluster)}
         stream, client = Stream(cluster, options.bytes), Client(cluster.http_ports[0])
         # Finished tasks begin to move to disk at an eighth of the quota.
         stream.run(lambda: stream.count() >= options.tasks // 4 or share_of_quota(client) > 0.115)
         restarts["without_archive_s"] = restart_seconds(cluster)
         yield from run(cluster, stream, options)
+        cluster.wait_until_ready()
         yield {"step": "archive", **Client(cluster.http_ports[0]).get("/v1/status")["archive"]}
         yield look_up(cluster, stream)
         yield {"step": "restart", **restarts, "with_archive_s": restart_seconds(cluster)}
@@ -125,7 +132,7 @@ def run(cluster: Nodes, stream: Stream, options: Namespace) -> Iterator[dict[str
                 time.sleep(0.2)
                 peak = max(peak, *cluster.resident_mib())
                 if kills and stream.count() >= kills[0]:
-                    cluster.restart(cluster.with_role("leader"))
+                    cluster.crash(cluster.with_role("leader"))
                     kills.pop(0)
             rate = round((stream.count() - before) / (time.monotonic() - began))
             yield {"step": "run", "tasks": stream.count(), "per_second": rate, "resident_mib": peak}
