@@ -12,7 +12,7 @@ import tenure
 
 
 @tenure.task
-def double(number: int) -> int:
+def doubled(number: int) -> int:
     return 2 * number
 
 

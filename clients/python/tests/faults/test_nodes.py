@@ -16,7 +16,7 @@ from unittest import mock
 import tenure
 from tenure import testing
 
-from .held import double
+from .held import doubled
 
 OLD_BINARY = """#!/bin/sh
 case "$*" in *--control*) echo "error: unexpected argument '--control' found" >&2; exit 2 ;; esac
@@ -48,7 +48,7 @@ def responds(cluster: testing.Cluster, node: int) -> bool:
 
 class Nodes(unittest.TestCase):
     def test_the_cluster_keeps_its_data_and_works_under_each_fault_of_its_master(self) -> None:
-        with testing.cluster(double, nodes=3) as cluster:
+        with testing.cluster(doubled, nodes=3) as cluster:
             faults = cluster.faults
             pairs = [(faults.kill, faults.restart), (faults.shutdown, faults.restart), (faults.pause, faults.resume)]
             for count, (begin, end) in enumerate(pairs, 1):
@@ -58,7 +58,7 @@ class Nodes(unittest.TestCase):
                 assert cluster.counter("faults").add(key=str(count)) == count
                 end(master)
                 assert responds(cluster, master)
-            assert cluster.submit(double, 2).result(60) == 4
+            assert cluster.submit(doubled, 2).result(60) == 4
 
     def test_a_partition_replaces_the_master_and_a_minority_has_none(self) -> None:
         with testing.cluster(nodes=3) as cluster:
@@ -90,12 +90,12 @@ class Nodes(unittest.TestCase):
             old = Path(directory, "tenure")
             old.write_text(OLD_BINARY.format(binary=shlex.quote(os.environ["TENURE_BINARY"])))
             old.chmod(0o755)
-            with mock.patch.dict(os.environ, TENURE_BINARY=str(old)), testing.cluster(double) as cluster:
+            with mock.patch.dict(os.environ, TENURE_BINARY=str(old)), testing.cluster(doubled) as cluster:
                 self.assertRaisesRegex(tenure.TenureError, "lacks `tenure dev --control`", cluster.faults.kill, 0)
-                assert cluster.submit(double, 2).result(60) == 4 and cluster.faults.master() == 0
+                assert cluster.submit(doubled, 2).result(60) == 4 and cluster.faults.master() == 0
 
     def test_a_failed_block_prints_its_faults(self) -> None:
-        with redirect_stderr(io.StringIO()) as output, self.assertRaises(KeyError), testing.cluster(double) as cluster:
+        with redirect_stderr(io.StringIO()) as output, self.assertRaises(KeyError), testing.cluster(doubled) as cluster:
             cluster.faults.pause(0)
             cluster.faults.kill(0)
             raise KeyError

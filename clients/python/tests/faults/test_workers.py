@@ -12,7 +12,7 @@ import tenure
 from tenure import testing
 from tenure._testing.family import _processes
 
-from .held import double, hold, processes_of_hold, states, until
+from .held import doubled, hold, processes_of_hold, states, until
 
 FREEZES_EVERYTHING = """
 import sys, tempfile, tenure.testing
@@ -84,12 +84,12 @@ class Workers(unittest.TestCase):
         @tenure.task
         def local() -> None: ...
 
-        with testing.cluster(double) as cluster:
+        with testing.cluster(doubled) as cluster:
             (worker,) = cluster.workers
             for fault in (worker.kill, worker.shutdown, worker.restart, worker.pause, worker.resume):
                 self.assertRaisesRegex(RuntimeError, "threads of the test process; pass workers=1", fault)
             self.assertRaisesRegex(TypeError, "its own methods", cluster.faults.kill, worker)
-            self.assertRaisesRegex(ValueError, "also runs `double`", cluster.start_worker)
+            self.assertRaisesRegex(ValueError, "also runs `doubled`", cluster.start_worker)
             self.assertRaisesRegex(ValueError, "top level of a module", cluster.start_worker, local)
             self.assertRaisesRegex(tenure.TenureError, "did not start.*at least 1", cluster.start_worker, hold, slots=0)
             assert cluster.workers == [worker]

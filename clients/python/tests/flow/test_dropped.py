@@ -38,4 +38,4 @@ class Dropped(Cluster):
             asyncio.run(use())
             # The imitation has a thread for each open connection.
             self.until(lambda: set(threading.enumerate()) <= before)
-        assert not warned
+        assert not warned, [f"{it.filename}:{it.lineno}: {it.message!r}" for it in warned]
