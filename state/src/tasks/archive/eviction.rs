@@ -80,7 +80,7 @@ impl Tasks {
             sweep => sweep,
         };
         self.archive.catalog.edit_head(|head| head.sweep = sweep);
-        let room = pressure.quota.0.saturating_sub(pressure.others + self.backlog());
+        let room = self.room_for_finished(pressure);
         self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, pressure.now);
     }
 
@@ -116,7 +116,8 @@ impl Tasks {
         Sweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
     }
 
-    fn usage(&self, Pressure { quota, others, .. }: Pressure) -> Usage {
+    fn usage(&self, pressure: Pressure) -> Usage {
+        let Pressure { quota, others, .. } = pressure;
         let all = self.bytes();
         let finished = all.saturating_sub(self.backlog() + self.archive.bytes());
         if self.archive.catalog.settings().mode == ArchiveMode::Eager {
@@ -124,7 +125,12 @@ impl Tasks {
         }
         // Up to half of the quota, nothing is refused.
         let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
-        Usage { finished, share, margin: quota.0 / 64 }
+        // In a cluster that is nearly full, finished tasks could never reach the usual margin.
+        Usage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
+    }
+
+    fn room_for_finished(&self, Pressure { quota, others, .. }: Pressure) -> u64 {
+        quota.0.saturating_sub(others + self.backlog())
     }
 
     /// Returns true if a sweep will archive this record when memory is short, so that it need not be deleted.
