@@ -7,7 +7,7 @@ import time
 from argparse import ArgumentParser, Namespace
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -120,13 +120,15 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
 def run(cluster: Nodes, stream: Stream, options: Namespace) -> Iterator[dict[str, object]]:
     """Yield the rate and the greatest resident memory of each minute."""
     deadline, kills = time.monotonic() + float(options.seconds), sorted(options.kill_at)
+    callers: list[Future[None]] = []
 
     def is_over() -> bool:
-        return time.monotonic() >= deadline or stream.count() >= int(options.tasks)
+        has_failed = any(caller.done() for caller in callers)
+        return has_failed or time.monotonic() >= deadline or stream.count() >= int(options.tasks)
 
     with ThreadPoolExecutor(CALLERS) as pool:
-        callers = [pool.submit(stream.run, is_over) for _ in range(CALLERS)]
-        while not is_over() and not any(caller.done() for caller in callers):
+        callers += [pool.submit(stream.run, is_over) for _ in range(CALLERS)]
+        while not is_over():
             began, before, peak = time.monotonic(), stream.count(), 0
             while time.monotonic() < began + 60 and not is_over():
                 time.sleep(0.2)
