@@ -37,6 +37,11 @@ class Plans(Cluster):
         assert cluster.tasks["t1"]["keep_ms"] == 259_200_000
         assert cluster.schedules["nightly"]["task"]["keep_ms"] == 60_000
 
+    def test_a_number_counts_seconds_from_now(self) -> None:
+        cluster, client = self.start()
+        client.submit(double, 1, start=1, deadline=2.5)
+        assert (cluster.tasks["t1"]["start_in_ms"], cluster.tasks["t1"]["deadline_in_ms"]) == (1000, 2500)
+
     def test_a_date_without_a_zone_is_a_local_one(self) -> None:
         cluster, client = self.start()
         client.submit(double, 1, deadline=datetime(2026, 12, 24, 2))
@@ -45,8 +50,9 @@ class Plans(Cluster):
 
     def test_wrong_times_are_refused_before_they_are_sent(self) -> None:
         cluster, client = self.start()
-        with self.assertRaisesRegex(TypeError, "`start` must be a datetime or a timedelta"):
-            client.submit(double, 1, start=5)  # type: ignore[arg-type]
+        for start in ("5s", True):
+            self.assertRaisesRegex(TypeError, "`start` must be a datetime", client.submit, double, 1, start=start)
+        self.assertRaisesRegex(ValueError, "fromtimestamp", client.submit, double, 1, start=datetime.now().timestamp())
         with self.assertRaisesRegex(ValueError, "only one of"):
             client.submit(double, 1, after="t1", after_any="t2")
         with self.assertRaisesRegex(ValueError, "negative"):

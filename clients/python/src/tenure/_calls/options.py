@@ -41,8 +41,8 @@ class RunOptions(_CommonOptions, total=False):
 class OptionsBesideResources(_CommonOptions, total=False):
     """The rest of :class:`TaskOptions`, for a signature that names ``resources`` itself."""
 
-    start: datetime | timedelta | None
-    deadline: datetime | timedelta | None
+    start: datetime | float | timedelta | None
+    deadline: datetime | float | timedelta | None
     on_failure: OnFailure | None
 
 

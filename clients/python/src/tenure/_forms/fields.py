@@ -87,15 +87,19 @@ def millis(span: float | timedelta) -> int:
     return max(1, round(seconds * 1000)) if seconds else 0
 
 
-def moment(name: str, when: datetime | timedelta | None) -> dict[str, Any]:
-    """Return the field for a date or a time from now. A date without a zone is in that of this machine."""
+def moment(name: str, when: datetime | timedelta | float | None) -> dict[str, Any]:
+    """Return the field for a date, or for a time from now. A date without a zone is in that of this machine."""
     if when is None:
         return {}
     if isinstance(when, datetime):
         return {f"{name}_at": when.astimezone(timezone.utc).isoformat()}
     if isinstance(when, timedelta):
         return {f"{name}_in_ms": millis(max(when, timedelta()))}
-    raise TypeError(f"`{name}` must be a datetime or a timedelta, not {when!r}")
+    if isinstance(when, bool) or not isinstance(when, (int, float)):
+        raise TypeError(f"`{name}` must be a datetime, a timedelta or a number of seconds, not {when!r}")
+    if not when < TIMESTAMP_MIN:
+        raise ValueError(f"`{name}` counts seconds from now, not {when!r}; for a timestamp, use datetime.fromtimestamp")
+    return {f"{name}_in_ms": millis(max(when, 0))}
 
 
 def span_of(ms: int | None) -> timedelta | None:
@@ -116,3 +120,7 @@ def check_options(options: Mapping[str, object], known: type) -> None:
     """Raise :class:`TypeError` for a named argument that is no key of a ``TypedDict``."""
     if unknown := options.keys() - known.__annotations__.keys():
         raise TypeError(f"`{min(unknown)}` is not an option; use one of {', '.join(known.__annotations__)}")
+
+
+#: The number of seconds from which a duration is taken for a Unix timestamp that was passed by mistake: 31 years.
+TIMESTAMP_MIN = 1e9
