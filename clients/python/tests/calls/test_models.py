@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import unittest
 from pathlib import Path
 from typing import Annotated, Any, Generic, TypeVar
@@ -9,7 +10,9 @@ from typing import Annotated, Any, Generic, TypeVar
 from pydantic import AfterValidator, BaseModel, Field, HttpUrl, RootModel, SecretStr
 from test_values import loads
 
+import tenure
 from tenure._forms.values import dumps
+from tenure._workflows.inputs import places_of
 
 T = TypeVar("T")
 
@@ -32,6 +35,29 @@ class Site(BaseModel):
     url: HttpUrl
 
 
+class Owner(BaseModel, frozen=True):
+    name: str = ""
+    mail: str = Field("", alias="eMail")
+
+
+class Patch(Site, extra="allow"):
+    title: str = ""
+    owners: list[Owner] = []
+    by_role: dict[str, Owner] = {}
+    team: frozenset[Owner] = frozenset()
+
+
+class Reply(BaseModel):
+    """Like the models of ``openai``, it takes every field that its constructor gets for a set one."""
+
+    text: str = ""
+    refusal: str = ""
+
+    @classmethod
+    def model_construct(cls, _fields_set: Any = None, **values: Any) -> Any:
+        return super().model_construct(**values)
+
+
 class Login(BaseModel):
     password: SecretStr
 
@@ -45,6 +71,21 @@ class Models(unittest.TestCase):
             assert (dict(copy), copy.model_fields_set) == (dict(model), model.model_fields_set)
             assert copy == model
         assert loads(dumps(Page[Item](items=[book])).replace("[Item]", "[Other]")).items == [book]
+
+    def test_a_partial_update_stays_partial(self) -> None:
+        ann, bob = Owner(name="ann"), Owner(eMail="bob@example.com")
+        patch = Patch(url="https://example.com", owners=[ann, bob], by_role={"admin": bob}, color="red")
+        for model in (patch, Page[Patch](items=[patch]), Reply(text="hello")):
+            assert loads(dumps(model)).model_dump(exclude_unset=True) == model.model_dump(exclude_unset=True)
+        team = loads(dumps(Patch(url="https://example.com", team={ann, bob}))).team
+        assert {it: it.model_fields_set for it in team} == {ann: {"name"}, bob: {"mail"}}
+
+    def test_the_form_of_the_previous_release_and_this_one_stand_for_the_same_model(self) -> None:
+        patch = Patch(url="https://example.com")
+        name, text = json.loads(dumps(patch))["value"]
+        released = json.dumps({"$tenure": "tenure:model", "value": [name, text]})
+        assert dict(loads(released)) == dict(patch)
+        assert places_of([{"kind": "update", "input": released}], [tenure.Call("update", [patch])]) == [0]
 
     def test_a_new_field_needs_a_default(self) -> None:
         text = dumps(Item(euros=1))

@@ -1,12 +1,16 @@
 """The parts in which a model of pydantic 2 travels. Only the application imports that package.
 
 A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. If that
-would change the field, as it does a ``SecretStr``, the application must register its type.
+would change the field, as it does a ``SecretStr``, the application must register its type. That JSON has
+all fields, so the names of those that were set travel beside it.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import sys
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from .sets import stable
@@ -31,10 +35,23 @@ def json_of(model: Any) -> str | None:
         return None
 
 
-def restored(cls: Any, state: dict[str, Any] | str) -> Any:
-    """Return the model for a result of :func:`state_of` or :func:`json_of`. Newer fields get their defaults."""
+def set_fields_of(model: Any) -> list[Any]:
+    """Return the path and the set fields of a model and of each model inside it, unless all of its fields are set."""
+    partial = ((path, it) for path, it in _models_in(model, ()) if not it.model_fields_set >= _fields(it).keys())
+    return [[list(path), sorted(it.model_fields_set)] for path, it in partial]
+
+
+def restored(cls: Any, state: dict[str, Any] | str, set_fields: Sequence[Any] = ()) -> Any:
+    """Return the model for a result of :func:`state_of`, or for those of :func:`json_of` and :func:`set_fields_of`.
+
+    Newer fields get their defaults.
+    """
     if isinstance(state, str):
-        return with_stable_sets(cls.model_validate_json(state))
+        model, by_path = cls.model_validate_json(state), {tuple(path): names for path, names in set_fields}
+        for path, part in _models_in(model, ()) if by_path else ():
+            if path in by_path:
+                _mark_as_set(part, by_path[path])
+        return with_stable_sets(model)
     fields = state["fields"]
     for name, field in cls.model_fields.items():
         if name not in fields and field.is_required():
@@ -44,6 +61,7 @@ def restored(cls: Any, state: dict[str, Any] | str) -> Any:
     vars(model).update({name: fields[name] for name in cls.model_fields if name in fields})
     if model.__pydantic_private__ is not None:
         model.__pydantic_private__.update(state["private"] or {})
+    _mark_as_set(model, state["set"])  # A subclass may override `model_construct`, and ignore `_fields_set`.
     return model
 
 
@@ -73,6 +91,28 @@ def validation_error(cls: Any, title: str = "", *entries: Any) -> Any:
     custom = sys.modules["pydantic_core"].PydanticCustomError
     details = [{"type": custom(*it[:2]), "loc": tuple(it[2:]), "input": None} for it in entries if type(it) is list]
     return cls.from_exception_data(title, details)
+
+
+def _mark_as_set(model: Any, names: Sequence[str]) -> None:
+    object.__setattr__(model, "__pydantic_fields_set__", set(names))
+
+
+def _models_in(value: Any, path: tuple[str | int, ...]) -> Iterator[tuple[tuple[str | int, ...], Any]]:
+    """Yield the models in a value. A path has the names of fields, and the positions of other items."""
+    parts: Iterable[tuple[str | int, Any]] = ()
+    if is_model(type(value)):
+        yield path, value
+        parts = _fields(value).items()
+    elif dataclasses.is_dataclass(type(value)):
+        parts = ((field.name, getattr(value, field.name, None)) for field in dataclasses.fields(value))
+    elif isinstance(value, dict):
+        parts = enumerate(value.values())
+    elif isinstance(value, (list, tuple, deque)):
+        parts = enumerate(value)
+    elif isinstance(value, (set, frozenset)):
+        parts = enumerate(sorted(value, key=repr))
+    for key, part in parts:
+        yield from _models_in(part, (*path, key))
 
 
 def _fields(model: Any) -> dict[str, Any]:

@@ -103,6 +103,14 @@ def with_sorted_sets(text: str) -> str:
     return json_text(json.loads(text, object_hook=sort)) + text[len(text.rstrip()) :] if TAG in text else text
 
 
+def without_set_fields(data: dict[str, Any]) -> dict[str, Any]:
+    """Return a JSON object without the names of the set fields, if it is the form of a model."""
+    if data.get(TAG) != "tenure:model":
+        return data
+    name, state, _ = _model_parts(data["value"])
+    return {**data, "value": [name, {**state, "set": None} if isinstance(state, dict) else state]}
+
+
 def canonical(value: Any) -> str:
     """Return a text for a value that is the same in every process. Raises :class:`TypeError` if it has none."""
     return with_sorted_sets(json_text(to_json(value, is_exact=True)))
@@ -207,7 +215,9 @@ def _model_to_json(model: Any) -> dict[str, Any]:
         # A field has a type that only pydantic knows, such as a URL.
         if (text := models.json_of(model)) is None:
             raise
-        return _tagged("tenure:model", [_sent_name(type(model)), text])
+        name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
+        # Release 0.9.0 unpacks exactly two parts. Of a dictionary, it gets the keys, and so it can read both forms.
+        return _tagged("tenure:model", {name: None, text: set_fields} if set_fields else [name, text])
 
 
 def _tagged(name: str, value: Any) -> dict[str, Any]:
@@ -286,15 +296,24 @@ def _enum(parts: tuple[str, Any]) -> Any:
     return _class(parts[0], lambda cls: issubclass(cls, Enum))(parts[1])
 
 
-def _model(parts: tuple[str, Any]) -> Any:
-    name, state = parts
+def _model(parts: Any) -> Any:
+    name, state, set_fields = _model_parts(parts)
     try:
         cls = _class(name, models.is_model)
     except ValueError:
         if isinstance(state, str):
             raise
         cls = _class(name.partition("[")[0], models.is_model)  # `Page[int]` may be in no module.
-    return models.restored(cls, state)
+    return models.restored(cls, state, set_fields)
+
+
+def _model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
+    """Return the class name and the state of a model, and the set fields that travel beside its JSON text."""
+    if not isinstance(parts, dict):
+        name, state = parts
+        return name, state, []
+    name, text = sorted(parts, key=lambda key: parts[key] is not None)
+    return name, text, parts[text]
 
 
 def _named_tuple(parts: tuple[str, list[Any]]) -> Any:

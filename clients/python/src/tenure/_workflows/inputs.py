@@ -14,7 +14,7 @@ from typing import Any
 from .._base.text import json_text
 from .._forms.fields import decoded
 from .._forms.names import Names, names_in
-from .._forms.values import TAG, to_json, with_sorted_sets
+from .._forms.values import TAG, to_json, with_sorted_sets, without_set_fields
 from .._submission.describe import resolve
 from ..tasks import Call, TaskFunction, task_of
 
@@ -72,4 +72,5 @@ def _meaning(payload: bytes, names: Names, function: TaskFunction[Any, Any] | No
 def _sorted(data: dict[str, Any]) -> dict[str, Any]:
     if data.get(TAG) in ("set", "frozenset", "dict"):
         data["value"].sort(key=json.dumps)
-    return dict(sorted(data.items()))
+    # Release 0.9.0 has stored some models as if all their fields were set.
+    return dict(sorted(without_set_fields(data).items()))
