@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from datetime import datetime, timedelta
@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.changes import Changes
-from ._calls.options import SubmitOptions
+from ._calls.options import SubmitOptions, TaskOptions
 from ._calls.signatures import takes
 from ._fork import PerProcess
 from ._forms.resources import Resources
@@ -110,6 +110,60 @@ class AsyncClient:
         return await self._call(self._client.submit, *args, **named)
 
     @overload
+    async def signal_with_start(
+        self,
+        kind: Call[T],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    async def signal_with_start(
+        self,
+        kind: Callable[[], Coroutine[Any, Any, T]],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    async def signal_with_start(
+        self,
+        kind: Callable[[], T],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    async def signal_with_start(
+        self,
+        kind: str | ForeignTask,
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[Any]: ...
+
+    async def signal_with_start(
+        self, kind: Any, name: str, value: Any = None, *, key: str, id: str | None = None, **options: Any
+    ) -> Task[Any]:
+        """Send a signal to the task with this key or start one, as :meth:`tenure.Client.signal_with_start` does."""
+        return await self._call(lambda: self._client.signal_with_start(kind, name, value, key=key, id=id, **options))
+
+    @overload
     def task(self, id: str, *, of: Callable[..., Coroutine[Any, Any, T]]) -> Task[T]: ...
 
     @overload
@@ -196,11 +250,13 @@ class AsyncClient:
         task: Task | str,
         *,
         from_step: str | None = None,
+        keep_steps: str | Iterable[str] = (),
         resources: Resources | None = None,
         **changes: Unpack[Changes],
     ) -> Task:
         """Run a dead task again, as :meth:`tenure.Task.replay` does."""
-        return await self._call(self._task(task).replay, from_step=from_step, resources=resources, **changes)
+        replay = self._task(task).replay
+        return await self._call(replay, from_step=from_step, keep_steps=keep_steps, resources=resources, **changes)
 
     async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
         """Search the history of finished tasks, as :meth:`tenure.Client.history` does."""

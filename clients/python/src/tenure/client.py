@@ -14,7 +14,7 @@ from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, Task
 from ._calls.signatures import takes
 from ._claims import acquire
 from ._ends import Ends
-from ._forms.fields import decoded, record
+from ._forms.fields import check_options, decoded, record
 from ._forms.resources import Resources
 from ._futures import Futures, shared_options
 from ._http import Transport, escape
@@ -22,6 +22,7 @@ from ._http.find import find
 from ._submission.describe import call_of, describe, describe_hook, pop_first, pop_options
 from ._submission.foreign import ForeignTask, adapt
 from ._submission.once_keys import submit_once
+from ._submission.signals import describe_signal, signal_or_start
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
 from .batch.hooks import pop_hook
@@ -160,6 +161,75 @@ class Client:
         options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
         new = describe(call_of(kind, args, named), self.nodes, options)
         return Task(self._ends, *submit_once(self._http, new))
+
+    @overload
+    def signal_with_start(
+        self,
+        kind: Call[T],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    def signal_with_start(
+        self,
+        kind: Callable[[], Coroutine[Any, Any, T]],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    def signal_with_start(
+        self,
+        kind: Callable[[], T],
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[T]: ...
+
+    @overload
+    def signal_with_start(
+        self,
+        kind: str | ForeignTask,
+        name: str,
+        value: Any = None,
+        *,
+        key: str,
+        id: str | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Task[Any]: ...
+
+    def signal_with_start(
+        self, kind: Any, name: str, value: Any = None, *, key: str, id: str | None = None, **options: Any
+    ) -> Task[Any]:
+        """Send a signal to the unfinished task with this ``key``, or start a task for it. Return that task's handle.
+
+        Both happen in one atomic request, which follows replays. If the task returns while signals are in its queue,
+        the cluster starts the next task and moves them there. So a task for each customer can safely end when idle::
+
+            client.signal_with_start(digest.with_args("ann"), "event", event, key="digest-ann")
+
+        ``kind`` is a :class:`tenure.Call`, or a function or task type without arguments. Its arguments and the options,
+        which are those of :func:`tenure.task`, apply only if a task is started. ``name``, ``value`` and ``id`` are the
+        same as for :meth:`tenure.Task.send`. This needs cluster version 10.
+        """
+        if not key:
+            raise ValueError("`key` cannot be empty, because it identifies the task that gets the signal")
+        check_options(options, TaskOptions)
+        signal = describe_signal(value, id)
+        new = describe(call_of(kind, (), {}), self.nodes, {**options, "key": key})
+        return Task(self._ends, signal_or_start(self._http, new, name, signal))
 
     @overload
     def schedule(

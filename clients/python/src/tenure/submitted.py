@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import uuid
 import warnings
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, Generic
 
@@ -25,6 +24,8 @@ from ._submission.describe import resolve
 from ._submission.released import describe as describe
 from ._submission.released import planned as planned
 from ._submission.released import running as running
+from ._submission.replays import warning_of_repeats
+from ._submission.signals import describe_signal
 from .attempts import Wait
 from .batch.outputs import pieces
 from .errors import Conflict
@@ -85,15 +86,28 @@ class Task(Generic[R_co]):
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
 
     def replay(
-        self, *, from_step: str | None = None, resources: Resources | None = None, **changes: Unpack[Changes]
+        self,
+        *,
+        from_step: str | None = None,
+        keep_steps: str | Iterable[str] = (),
+        resources: Resources | None = None,
+        **changes: Unpack[Changes],
     ) -> Task[R_co]:
         """Rerun a task that failed permanently or was lost, and return the new task.
 
         Calling this again returns the same new task. Options such as ``timeout`` override the original task's options.
         ``resources``, ``needs`` and ``headers`` are merged by name: zero removes a resource, and ``None`` removes a
         label or a header. The step ``from_step`` and all later steps run again, regardless of what they stored.
+
+        If steps were undone, the replay repeats the first of them and all later steps, with new idempotency keys. That
+        includes finished steps without an undo task, such as a payout. Name those in ``keep_steps`` to keep their
+        values. Before the replay, a :class:`RuntimeWarning` lists the ones that you have not named.
         """
+        kept = [keep_steps] if isinstance(keep_steps, str) else list(keep_steps)
         fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
+        fields |= {"keep_steps": kept} if kept else {}
+        if warning := warning_of_repeats(self._http, self.id, [*kept, from_step]):
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
         answer = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
         [found] = answer.json()["tasks"]
         if fields and not found["fresh"]:
@@ -115,11 +129,11 @@ class Task(Generic[R_co]):
     def send(self, name: str, value: Any = None, *, id: str | None = None) -> None:
         """Add a signal to the task's queue. The task consumes signals with the same name in order, each only once.
 
-        ``id`` is an idempotency key: a second signal with the same name and ``id`` has no effect.
+        ``id`` is an idempotency key: a second signal with the same name and ``id`` has no effect. If the task
+        may finish before it takes the signal, use :meth:`tenure.Client.signal_with_start`.
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}/queue"
-        body = {"value": dumps(value), "id": uuid.uuid4().hex if id is None else id}
-        self._http.send("POST", path, body, repeatable=True)
+        self._http.send("POST", path, describe_signal(value, id), repeatable=True)
 
     def resume(
         self,

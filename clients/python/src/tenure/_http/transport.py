@@ -200,7 +200,7 @@ class Transport:
         is_write, maybe_applied = method != "GET", False
         if is_write and path.startswith(WORK_PATHS):
             self.check_guards()
-        if is_write and path.startswith(("/v1/tasks", "/v1/jobs")):
+        if is_write and path.startswith(("/v1/tasks", "/v1/jobs", "/v1/signals")):
             headers = {**parent_header(), **(headers or {})}
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
@@ -458,7 +458,7 @@ def with_query(path: str, parameters: Mapping[str, object]) -> str:
 
 
 #: The beginnings of the paths at which a write can make a handler run.
-WORK_PATHS = ("/v1/tasks", "/v1/jobs", "/v1/schedules", "/v1/actors", "/v1/dead-letters")
+WORK_PATHS = ("/v1/tasks", "/v1/jobs", "/v1/schedules", "/v1/actors", "/v1/dead-letters", "/v1/signals")
 
 #: The least and the most time in seconds that a repeatable request stays with a silent node.
 SHARE_MIN = 0.1

@@ -1,0 +1,146 @@
+"""Signals that start their task, replays that keep steps, and children that restart."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import warnings
+from collections import defaultdict
+from unittest import mock
+
+from real_cluster import RealCluster
+from test_cluster import Cluster
+
+import tenure
+
+#: The work that the tasks have done, by their accounts.
+BOOKED: defaultdict[str, list[str]] = defaultdict(list)
+GATES: defaultdict[str, threading.Event] = defaultdict(threading.Event)
+
+
+def book(account: str, line: str) -> None:
+    BOOKED[account].append(line)
+
+
+def mail(account: str, event: str) -> str:
+    book(account, event)
+    assert GATES[account].wait(60)
+    return tenure.current().step_key
+
+
+def print_receipt(account: str) -> None:
+    if not GATES[account].is_set():
+        raise tenure.Fatal("the printer has no paper")
+
+
+@tenure.task
+def mail_one_event(account: str) -> str:
+    run = tenure.current()
+    return run.step("mail", mail, account, run.signal("next", of="event"))
+
+
+@tenure.task
+def release_funds(account: str) -> None:
+    book(account, "release")
+
+
+@tenure.task
+def transfer_funds(account: str) -> str:
+    run = tenure.current()
+    run.step("hold", book, account, "hold", undo=release_funds.with_args(account))
+    run.step("payout", book, account, "payout")
+    run.step("fee", book, account, "fee")
+    run.step("receipt", print_receipt, account)
+    return account
+
+
+@tenure.task
+def receipt_then_event(account: str) -> str:
+    run = tenure.current()
+    run.step("receipt", print_receipt, account)
+    return str(run.signal("next", of="event"))
+
+
+@tenure.task
+def sum_down(number: int, total: int = 0) -> int:
+    run = tenure.current()
+    total += run.step("take", int, number)
+    if number:
+        run.restart(total=total, number=number - 1)
+    return total
+
+
+@tenure.task
+def sum_all() -> list[object]:
+    run = tenure.current()
+    one = run.call("one", sum_down.with_args(number=3))
+    plain = run.map("plain", sum_down, [1, 2, 1])
+    named = run.map("named", [sum_down.with_args(total=10, number=2), sum_down.with_args(1, total=12)])
+    run.sleep("nap", 0.01)
+    return [one, plain, named]
+
+
+class Workflows(RealCluster):
+    functions = (mail_one_event, release_funds, transfer_funds, receipt_then_event, sum_down, sum_all)
+
+    def failed(self, task: tenure.Task) -> tenure.Task:
+        self.assertRaisesRegex(tenure.TaskFailed, "no paper", task.result, 60)
+        self.until(lambda: not task.status().get("is_closing"))
+        return task
+
+    def test_a_signal_during_the_last_step_starts_the_next_task(self) -> None:
+        def send(event: str) -> tenure.Task[str]:
+            return self.client.signal_with_start(mail_one_event.with_args("ann"), "event", event, key="ann", id=event)
+
+        first = send("first")
+        self.until(lambda: BOOKED["ann"])
+        assert send("second").id == send("second").id == first.id
+        GATES["ann"].set()
+        self.until(lambda: len(BOOKED["ann"]) == 2)
+        keys = {task.result(60) for task in (first, self.client.task_by_key("ann"))}
+        keys.add(send("third").result(60))
+        assert BOOKED["ann"] == ["first", "second", "third"] and len(keys) == 3
+
+    def test_a_signal_with_start_has_options_and_follows_a_replay(self) -> None:
+        async def send(event: str) -> tenure.Task[str]:
+            async with tenure.AsyncClient(self.client) as client:
+                call = receipt_then_event.with_args("bob")
+                return await client.signal_with_start(call, "event", event, key="bob", priority=1)
+
+        task = self.failed(self.client.submit(receipt_then_event, "bob", key="bob"))
+        GATES["bob"].set()
+        replay = task.replay()
+        assert asyncio.run(send("first")).id == replay.id and replay.result(60) == "first"
+        later = asyncio.run(send("second"))
+        assert later.result(60) == "second" and later.status()["options"]["priority"] == 1
+
+    def test_a_replay_names_the_finished_steps_that_it_repeats_before_it_begins(self) -> None:
+        task = self.failed(self.client.submit(transfer_funds, "cy"))
+        GATES["cy"].set()
+        with warnings.catch_warnings():
+            warnings.filterwarnings("error", "the replay of", RuntimeWarning)
+            self.assertRaisesRegex(RuntimeWarning, "keys: `payout`, `fee`;", task.replay)
+            self.assertRaisesRegex(RuntimeWarning, "keys: `fee`;", task.replay, keep_steps="payout")
+            assert not task.status().get("replay")
+            replay = asyncio.run(tenure.AsyncClient(self.client).replay(task, keep_steps=["payout", "fee"]))
+            assert task.replay().id == replay.id
+        assert replay.result(60) == "cy" and BOOKED["cy"] == ["hold", "payout", "fee", "release", "hold"]
+
+    def test_a_child_restarts_with_a_new_input(self) -> None:
+        with mock.patch("tenure._workflows.children.logging") as logging:
+            assert self.client.submit(sum_all).result(60) == [6, [1, 3, 1], [13, 13]]
+        assert not logging.mock_calls
+
+
+class Refusals(Cluster):
+    def test_wrong_arguments_are_refused_before_they_are_sent(self) -> None:
+        cluster, client = self.start()
+        self.assertRaisesRegex(ValueError, "`key`", client.signal_with_start, "digest", "event", key="")
+        self.assertRaisesRegex(TypeError, "`user`", client.signal_with_start, "digest", "event", key="a", user=1)
+        assert cluster.requests == []
+
+    def test_an_older_node_gets_no_submission_in_place_of_a_signal_with_start(self) -> None:
+        cluster, client = self.start()
+        cluster.fault = lambda *_: (404, {"code": "not-found", "detail": "no such path: /v1/signals"})
+        self.assertRaisesRegex(tenure.NotFound, "upgrade", client.signal_with_start, "digest", "event", key="a")
+        assert cluster.requests == ["POST /v1/signals"]
