@@ -96,6 +96,8 @@ class _ProcessRunner(Runner):
             self._has_gpus = True  # Such an attempt is alone in its process.
             _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
+            # Only the end of the process is sure to end the code of a step that has exceeded its time limit.
+            self._uplink.hands_over |= job.state.ending.error is not None and bool(job.state.steps.running)
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         if isinstance(message, Ping):
             self._answer_ping()

@@ -42,6 +42,8 @@ class Job:
     thread: int | None = None
     #: The awaited tasks that the supervisor knows of.
     awaited: tuple[str, ...] = ()
+    #: True if its end need not wait for the blocked code of a step.
+    may_abandon_steps: bool = False
 
     def __post_init__(self) -> None:
         self.state = state_of(self.attempt)

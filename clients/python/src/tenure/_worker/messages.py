@@ -88,6 +88,12 @@ class Interrupt(NamedTuple):
     fence: int
 
 
+class Abandon(NamedTuple):
+    """End an attempt without the blocked code of its steps, because other attempts still need the process."""
+
+    fence: int
+
+
 class Ping(NamedTuple):
     """Ask which functions can go on."""
 
@@ -269,6 +275,7 @@ Message = Union[
     Aborted,
     Ping,
     Alive,
+    Abandon,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}

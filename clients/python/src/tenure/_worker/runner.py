@@ -33,6 +33,7 @@ from .._http.find import Place
 from .._submission.describe import call_of
 from .._submission.hooks import ABORT_HOOKS, tell_aborted
 from .._submission.undo import record_undo
+from .._workflows.cache import StepCache
 from .._workflows.cluster import ClusterStore
 from .._workflows.workflow import Workflow
 from ..attempts import RUNNERS, Attempt
@@ -45,11 +46,13 @@ from .job import Job
 from .loop import LoopThread
 from .messages import (
     PLACE,
+    Abandon,
     Aborted,
     Answer,
     Awaited,
     Broken,
     Channel,
+    Done,
     Exit,
     Failed,
     Lease,
@@ -63,6 +66,7 @@ from .messages import (
     Start,
     Stop,
     Suspended,
+    Suspension,
     Waiting,
     pack,
 )
@@ -140,6 +144,8 @@ class Runner:
             self._start(message)
         elif isinstance(message, Stop) and (job := self.jobs.get(message.fence)):
             job.attempt.stop()
+        elif isinstance(message, Abandon) and (job := self.jobs.get(message.fence)):
+            job.may_abandon_steps = True
         elif isinstance(message, Aborted):
             self._tell_aborted(message)
         elif isinstance(message, Lease):
@@ -280,21 +286,29 @@ class Runner:
             job.state.steps.are_active or ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
         )
         if attempt.stopped.is_set() or may_run_on:
-            threading.Thread(target=self._await_work, args=(attempt, outcome), name="tenure-stop", daemon=True).start()
+            threading.Thread(target=self._await_work, args=(job, outcome), name="tenure-stop", daemon=True).start()
         else:
             self._report(outcome)
 
-    def _await_work(self, attempt: Attempt, outcome: Outcome) -> None:
+    def _await_work(self, job: Job, outcome: Outcome) -> None:
         """Report the end of an attempt when its work has ended, since the next attempt may then begin."""
+        attempt, steps, work = job.attempt, job.state.steps, Work.of(job.attempt)
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
-        while (state_of(attempt).steps.are_active or not Work.of(attempt).has_ended()) and not self._is_ending:
+        while (steps.are_active or not work.has_ended()) and not self._is_ending:
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
+                break
+            if job.may_abandon_steps and steps.running and work.abandon_calls():
+                self.channel.send(Output(outcome.fence, ABANDONED, None))
                 break
             time.sleep(WORK_PAUSE)
         self._report(outcome)
 
     def _report(self, outcome: Outcome) -> None:
-        self.jobs.pop(outcome.fence).state.has_ended = True
+        job = self.jobs.pop(outcome.fence)
+        job.state.has_ended = True
+        # During a pause, an operator may remove a step that has ended between two pages, which no cursor covers.
+        if isinstance(outcome, Done) or (isinstance(outcome, Suspension) and outcome.pause):
+            self._uplink.steps.forget(job.start.task)
         self.end(outcome)
 
     def _tell_aborted(self, aborted: Aborted) -> None:
@@ -334,11 +348,14 @@ class Runner:
 
 
 class _Uplink:
-    """The lease and the requests that the attempts of a child share."""
+    """The lease, the requests and the cache of steps that the attempts of a child share."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
         self.lease = Lease(float("inf"))
+        #: True if the process is about to be ended, so that tasks with steps should go on in another one.
+        self.hands_over = False
+        self.steps = StepCache()
         self._process = process()
         self._has_ended = False
         self._numbers = itertools.count()
@@ -422,7 +439,7 @@ class _RunnerHost(Host):
         return now() < self.uplink.lease.until + self.start.survives
 
     def is_draining(self) -> bool:
-        return self.uplink.lease.is_draining
+        return self.uplink.lease.is_draining or self.uplink.hands_over
 
     def has_retry(self, attempt: Attempt) -> bool:
         if self.known_retry is not None:
@@ -437,7 +454,7 @@ class _RunnerHost(Host):
         self.known_retry = await in_thread(self.has_retry, attempt)
 
     def open_steps(self, attempt: Attempt) -> Workflow:
-        function, store = state_of(attempt).assignment.function, ClusterStore(attempt, self._connect)
+        function, store = state_of(attempt).assignment.function, ClusterStore(attempt, self._connect, self.uplink.steps)
         return Workflow(attempt, store, function.retry_on if function else None, has_steps=self.start.has_steps)
 
     def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
@@ -459,6 +476,8 @@ def _news_of(job: Job) -> Iterator[Message]:
         yield Output(fence, b"[tenure: a step has ended this attempt, but its code goes on; stopping it]\n", None)
         yield Overdue(fence, pack(job.ending()))
 
+
+ABANDONED = b"[tenure: the code of a step is still blocked; it is abandoned, and stops when its call returns]\n"
 
 #: Time in seconds between two looks at the work of a stopped attempt.
 WORK_PAUSE = 0.05

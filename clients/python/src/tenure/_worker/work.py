@@ -82,7 +82,33 @@ class Work:
     def has_ended(self) -> bool:
         """Return true if nothing works for the attempt."""
         with self._lock:
-            if self._calling or any(map(_is_active, self._parts)):
+            if self._calling:
+                return False
+        return self._has_only_calls()
+
+    def abandon_calls(self) -> bool:
+        """Keep the calls in pools from going on, unless there is other work. Returns true if that was done.
+
+        A thread that is blocked outside of Python cannot be ended. It unwinds as soon as it returns to Python code,
+        and is parked for good if that code swallows the exception.
+        """
+        calling = self._calling
+
+        class Abandoned(BaseException):
+            def __del__(self) -> None:
+                if threading.get_ident() in calling:
+                    threading.Event().wait()
+
+        if not self._has_only_calls():
+            return False
+        with self._lock:
+            for thread in calling.copy():
+                raise_stopped(thread, Abandoned)
+        return True
+
+    def _has_only_calls(self) -> bool:
+        with self._lock:
+            if any(map(_is_active, self._parts)):
                 return False
         return not (self._is_untraceable or any(map(_exists, self._unmarked)) or self.programs())
 
@@ -115,12 +141,12 @@ class Work:
             _send(left, signal.SIGKILL)
 
 
-def raise_stopped(thread: int) -> None:
-    """Raise :class:`Stopped` in a thread, as soon as it runs Python code."""
+def raise_stopped(thread: int, error: type[BaseException] = Stopped) -> None:
+    """Raise an exception in a thread, as soon as it runs Python code."""
     with suppress(ImportError, AttributeError):  # Only CPython can do this.
         import ctypes
 
-        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(Stopped))
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(error))
 
 
 def _is_active(part: Any) -> bool:

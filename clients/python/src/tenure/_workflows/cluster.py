@@ -23,6 +23,7 @@ from ..batch.uploads import describe_member, parts_of
 from ..errors import Conflict, Lost, Mistake, Stopped, TenureError, Unavailable
 from ..steps.errors import Suspended
 from ..tasks import Call
+from .cache import Snapshot, StepCache
 from .commands import with_whole_outputs
 from .records import Record, blamed, check_kind, has_ended
 
@@ -30,19 +31,42 @@ from .records import Record, blamed, check_kind, has_ended
 class ClusterStore:
     """Sends the requests of an attempt. ``connect`` returns the connections of this process."""
 
-    def __init__(self, attempt: Attempt, connect: Callable[[], Transport]) -> None:
+    def __init__(self, attempt: Attempt, connect: Callable[[], Transport], cache: StepCache) -> None:
         self._attempt = attempt
         self._connect = connect
+        self._cache = cache
+        #: The ended steps of the last read. They stay here if the cache evicts them during the attempt.
+        self._snapshot = cache.get(attempt.task)
         self._path = f"/v1/tasks/{attempt.task}/steps"
         #: False after a node has refused to list the inputs of children.
         self._lists_inputs = True
 
     def read(self) -> Iterator[Record]:
-        after = ""
-        while after is not None:
-            page = self._get(with_query(self._path, {"after": after or None}))
-            yield from page["steps"]
-            after = page.get("next")
+        known = self._snapshot
+        try:
+            first, *others = self._step_pages(None if self._cache.is_refused else known.cursor)
+        except TenureError as error:
+            raise _pause("", "the steps cannot be read", error) from None
+        listed = {record["name"]: record for page in (first, *others) for record in page["steps"]}
+        base = known if first.get("is_partial") else Snapshot()
+        self._snapshot = base.updated(first["cursor"], listed.values()) if first.get("cursor") else Snapshot()
+        self._cache.put(self._attempt.task, self._snapshot)
+        yield from (step.record for name, step in base.ended.items() if name not in listed)
+        yield from listed.values()
+
+    def _step_pages(self, since: str | None) -> list[Any]:
+        pages, after = [], ""
+        try:
+            while after is not None:
+                page = self._insist("GET", with_query(self._path, {"after": after or None, "since": since}), None)
+                pages.append(page)
+                after = page.get("next")
+        except TenureError as error:
+            if since is None or not is_unknown_parameter(error):
+                raise
+            self._cache.note_refusal()
+            return self._step_pages(None)
+        return pages
 
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         return self._change(name, "run", "undo", {"task": describe_undo(undo)})
@@ -76,12 +100,23 @@ class ClusterStore:
         return record
 
     def children(self, record: Record) -> Iterator[Mapping[str, Any]]:
-        only = record["children"].get("only")
-        members = [_with_short_input(only)] if only else self._members(record["children"])
+        step = self._snapshot.find(record)
         try:
-            yield from with_whole_outputs(self._connect(), members) if has_ended(record) else members
+            yield from step.children if step and step.children is not None else self._load_children(record)
         except TenureError as error:
             raise _pause(record["name"], "the children cannot be read", error) from None
+
+    def _load_children(self, record: Record) -> list[Mapping[str, Any]]:
+        listed, only = record["children"].get("tasks"), record["children"].get("only")
+        is_summary = listed is None and bool(only)
+        members = listed or ([_with_short_input(only)] if is_summary else self._members(record["children"]))
+        if not has_ended(record):
+            return list(members)
+        children = list(with_whole_outputs(self._connect(), members))
+        # A summary may lack the input, which a `map` needs.
+        if not is_summary and children != listed:
+            self._cache.put_children(self._attempt.task, self._snapshot, record, children)
+        return children
 
     def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])

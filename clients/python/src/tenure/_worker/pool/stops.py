@@ -2,6 +2,9 @@
 
 An attempt is *late* when its time to stop has passed. The end of its process would also end its neighbours, so it waits
 while one of them goes on. Until then, the cluster starts no successor, but the late attempt may lend its slot.
+
+The time limit of a step must not depend on neighbours. So an attempt that a step has ended does not wait for them if
+only the blocked code of that step is left. Its child abandons that code, and takes no more attempts.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from math import inf
 
 from ..._base.clock import now
 from ..children import Child
-from ..messages import Interrupt, Ping, Progress, Stop
+from ..messages import Abandon, Interrupt, Ping, Progress, Stop
 from .processes import Plan, Processes, State
 from .runs import Run
 
@@ -123,6 +126,9 @@ class Stops:
 
     def _wait(self, run: Run, stop: _Stop, neighbour: Run) -> None:
         text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
+        # Blocked code still holds the resources of its attempt.
+        if stop.notice is None and run.ending is not None and not run.start.resources:
+            stop.child.send(Abandon(run.start.fence))
         if stop.notice is None or stop.notice.text != text:
             stop.notice = Progress(run.start.fence, None, text)
             run.owner.write(run, f"[tenure: {text}]\n".encode())
