@@ -11,6 +11,7 @@ from pathlib import Path
 
 import busy_machine
 import children
+import costs
 import group
 import history
 import instructions
@@ -52,6 +53,7 @@ LOADS = {
     "children": children,
     "sleepers": sleepers,
     "long-workflows": long_workflows,
+    "workflow-costs": costs,
     "upgrade": upgrade,
 }
 

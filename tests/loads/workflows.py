@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Self
@@ -37,13 +37,13 @@ class Workflows(Workers):
             print(self.workers_log.read_text(errors="replace")[-4000:], file=sys.stderr)
         super().__exit__(*error)
 
-    def start_worker(self, *arguments: str) -> subprocess.Popen[bytes]:
-        """Start `python -m tenure worker` when the cluster can store steps."""
+    def start_worker(self, *arguments: str, ports: Sequence[int] = ()) -> subprocess.Popen[bytes]:
+        """Start `python -m tenure worker` when the cluster can store steps. `ports` replace those of the nodes."""
         wait_until(f"the cluster has version {VERSION}", lambda: (self.get("status")["version"] or 0) >= VERSION)
         variables = {
             "PYTHONPATH": os.pathsep.join(str(ROOT / folder) for folder in MODULE_FOLDERS),
             "PYTHONDONTWRITEBYTECODE": 1,
-            "TENURE_NODES": ",".join(f"{HOST}:{port}" for port in self.http_ports),
+            "TENURE_NODES": ",".join(f"{HOST}:{port}" for port in ports or self.http_ports),
             "TENURE_CONTEXT": self.folder,
             "LOAD_JOURNAL": self.journal,
             "PAYMENTS_LEDGER": self.ledger,
