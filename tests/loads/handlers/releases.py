@@ -3,6 +3,8 @@
 import asyncio
 import os
 import time
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 from journal import note, tenure
 
@@ -25,10 +27,32 @@ def sleep_through(wait: str, line: str) -> list[str]:
         assert run.call(wait, child.with_args("tea"), needs=needs) == "TEA"
     elif wait == "map":
         assert run.map(wait, child, ["tea", "cups"], needs=needs) == ["TEA", "CUPS"]
+    elif wait == "first":
+        assert run.signal("queued", of="event") == "old"
+        slow = run.start("slow", child.with_args("tea"), needs={"stage": "never"})
+        assert run.first(wait, "event", slow).value == "new"
     else:
         # The early worker cannot read the value, so a signal that reaches it pauses the task.
         assert run.signal(wait, type=int if STAGE == "early" else str) == "yes"
     return [before, run.step("after", work)]
+
+
+async def sleep_in_branches(_: str, line: str) -> list[str]:
+    """Fall asleep with one branch that has ended and two that wait. Their steps end before and after the upgrade."""
+    run = tenure.current()
+
+    async def branch(name: str, wait: Callable[[], Awaitable[object]]) -> list[str]:
+        before = await run.step_async(f"before-{name}", work)
+        await wait()
+        return [before, await run.step_async(f"after-{name}", work)]
+
+    call = partial(run.call_async, "call", child.with_args("tea"), needs={"line": line, "stage": "late"})
+    signal = partial(run.signal_async, "signal")
+    called, signalled, ended = await asyncio.gather(
+        branch("call", call), branch("signal", signal), run.step_async("ended", work)
+    )
+    assert called == signalled and ended == called[0]
+    return list(called)
 
 
 def shout(word: str) -> str:
@@ -50,4 +74,5 @@ async def gather_and_go_on() -> list[str]:
 
 child = tenure.task(name="releases.child")(shout)
 sleeper = tenure.task(name="releases.sleeper")(sleep_through)
+branches = tenure.task(name="releases.branches")(sleep_in_branches)
 relay = tenure.task(name="releases.relay")(gather_and_go_on)

@@ -14,10 +14,12 @@ from cluster import spawn
 from order_faults import PAUSE_S
 from workflows import ROOT, drain
 
+from . import versions
 from .nodes import VOTERS, Node, Nodes
 from .traffic import Traffic
 
 WAITS = ("sleep", "signal", "call", "map", "pause")
+PARALLEL_WAITS = ("gather", "first")
 NEW_PACKAGE = ROOT / "clients/python/src"
 
 
@@ -37,13 +39,18 @@ class Steps:
 
     def fall_asleep(self) -> None:
         """Let old workers bring a task to each kind of wait."""
+        waits = (*WAITS, *(PARALLEL_WAITS if self.nodes.old_version >= versions.PARALLEL_STEPS else ()))
         for line in self.packages:
             with self.worker(self.packages["old"], line, "early"):
-                self.sleepers[line] = {wait: self.start_sleeper(wait, line) for wait in WAITS}
+                self.sleepers[line] = {wait: self.start_sleeper(wait, line) for wait in waits}
 
     def start_sleeper(self, wait: str, line: str) -> str:
-        task = self.submit("releases.sleeper", [wait, line], f"{line}-{wait}", line)
+        kind = "releases.branches" if wait == "gather" else "releases.sleeper"
+        task = self.submit(kind, [wait, line], f"{line}-{wait}", line)
         wait_until(f"{task} sleeps", lambda: "waits_for" in self.node.get(f"tasks/{task}"))
+        if wait == "first":
+            self.node.post(f"tasks/{task}/signals/event/queue", value='"old"')
+            wait_until(f"{task} races", lambda: self.node.get(f"tasks/{task}").get("waits_for", {}).get("name") == wait)
         if wait == "pause":
             self.node.post(f"tasks/{task}/signals/pause", value='"yes"')
             wait_until(f"{task} pauses", lambda: "pause" in self.node.get(f"tasks/{task}"))
@@ -62,6 +69,9 @@ class Steps:
             with self.worker(self.packages[line], line, "late"):
                 self.node.post(f"tasks/{tasks['sleep']}/steps/skip", name="sleep")
                 self.node.post(f"tasks/{tasks['signal']}/signals/signal", value='"yes"')
+                if "gather" in tasks:
+                    self.node.post(f"tasks/{tasks['gather']}/signals/signal", value='"yes"')
+                    self.node.post(f"tasks/{tasks['first']}/signals/event/queue", value='"new"')
                 for task in tasks.values():
                     self.check_end(task)
         return {"stage": "woken", **{f"{line}_workers": list(tasks) for line, tasks in self.sleepers.items()}}

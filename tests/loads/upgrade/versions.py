@@ -10,3 +10,5 @@ SHOWN_OPTIONS = 7
 # Also named jobs.
 OUTPUT_FILES = 8
 STEPS = 8
+# Also races and queued signals.
+PARALLEL_STEPS = 9
