@@ -35,6 +35,10 @@ def with_a_client(client: tenure.Client) -> None:
     assert_type(client.task("t1", of=resize), tenure.Task[bytes])
     assert_type(client.result("t1", 5, of=fetch), str)
     client.submit("resize", 1, 2, after=[client.submit(fetch, 1), client.submit(resize, "a")])
+    assert_type(client.signal_with_start(fetch.with_args(1), "event", key="a", priority=1), tenure.Task[str])
+    client.signal_with_start(fetch, "event", key="a")  # type: ignore
+    client.signal_with_start("fetch", "event")  # type: ignore
+    client.submit(fetch, 1, start=1, deadline=2.5).replay(keep_steps=["payout"])
     client.submit(resize, 1)  # type: ignore
     client.submit(resize)  # type: ignore
     client.submit(resize, "a.png", width="5")  # type: ignore

@@ -48,7 +48,7 @@ class InThreads(Mocked, cases.InThreads):
         left = list(answers)
 
         def fault(method: str, path: str) -> Answer | None:
-            answer = left.pop(0) if left and path.endswith(ending) else None
+            answer = left.pop(0) if left and path.partition("?")[0].endswith(ending) else None
             if isinstance(answer, Exception):
                 raise answer
             return answer
