@@ -174,11 +174,9 @@ class WithoutCluster(unittest.TestCase):
 
             await asyncio.gather(run.sleep_async("free", 60), *map(branch, "abcdefghijklmnop"))
 
-        with mock.patch("tenure._workflows.watcher.warn_of_foreign_work") as warn:
+        with mock.patch("tenure._workflows.watcher.BUSY_MAX", 0):
             testing.run(few_at_once.with_args(2))
-            warn.assert_not_called()
-            self.assertRaises(tenure.Fatal, testing.run, few_at_once.with_args(0), attempts=1)
-            warn.assert_called_once()
+            self.assertRaisesRegex(tenure.Fatal, "cannot sleep", testing.run, few_at_once.with_args(0))
 
     def test_a_queue_has_its_limits(self) -> None:
         for values in ([1] * 1000, ["x" * 300_000], ["x" * 250_000] * 17):

@@ -288,13 +288,14 @@ class Settling:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
         state = self._attempt._state
         ending, workflow = state.ending.error, state.steps.workflow
-        is_own = ending is None
         if workflow and workflow.operations.yields_to(error):
-            ending, is_own = error, True
-        if isinstance(cause := error if is_own else ending, Exception):
-            ending = state.ending.error = pause_for(self._attempt, cause, is_of_step=not is_own) or ending
+            ending = error
+        if isinstance(cause := error if ending is None else ending, Exception):
+            ending = state.ending.error = pause_for(self._attempt, cause) or ending
         if workflow:
             workflow.operations.hold_if_cut_off(ending)
+            if ending is None and error is None:
+                workflow.warn_of_unawaited_children()
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None
         if ending is error:

@@ -104,7 +104,8 @@ def run(call: Call[T], *, attempts: int = 100_000) -> T:
     """Run ``function.with_args(…)`` in this thread, without a cluster, and return its result or raise its error.
 
     As on a cluster, a workflow starts from the top after each wait, and is retried, but no time passes. If it fails,
-    its steps' undo tasks and its failure hook run. A task without steps runs once. Effects are not applied.
+    its steps' undo tasks and its failure hook run. The tasks that it has spawned run after it has finished, and their
+    failures are only logged. A task without steps runs once. Effects are not applied.
 
     Raises :class:`tenure.Fatal` if a task would pause, or has not finished after ``attempts`` attempts.
     """
@@ -151,7 +152,7 @@ def sent(name: str, /, *values: Any) -> Iterator[None]:
 
 @contextmanager
 def children(fakes: Mapping[Any, Callable[..., Any]], /) -> Iterator[None]:
-    """Replace child tasks and undo tasks with these functions, in every workflow that runs without a cluster.
+    """Replace child, spawned and undo tasks with these functions, in every workflow that runs without a cluster.
 
     Each key is a task type or a task function.
     """

@@ -205,11 +205,9 @@ class InThreads(Base):
 
     def test_a_mistake_after_a_step_pauses_the_task(self) -> None:
         ways = {"twice": "used twice", "name": "NameError", "argument": "must be a call", "option": "with_options"}
-        for way, text in {**ways, "chosen": "KeyError"}.items():
+        for way, text in {**ways, "chosen": "KeyError", "inside": "NameError", "tried": "ModuleNotFoundError"}.items():
             self.check_pause(self.client.submit(events.slip, way), "", text)
         self.check_pause(self.client.submit(events.slip, "value"), "a", "--step a --value")
-        for way in ("inside", "stored"):
-            self.fails(self.client.submit(events.slip, way), "NameError")
 
     def test_a_typo_pauses_only_if_it_cannot_depend_on_data(self) -> None:
         for way, text in {"method": "slepe", "keyword": "timout", "module": "slepe"}.items():
@@ -228,13 +226,12 @@ class InThreads(Base):
 
     def test_branches_run_side_by_side_and_each_wait_wakes_the_task(self) -> None:
         for is_group in (False, True):
-            with mock.patch("tenure._workflows.watcher.warn_of_foreign_work") as warn:
-                task = self.client.submit(events.branches, is_group)
-                self.until(lambda: task.status().get("waits_for"))  # noqa: B023
-                task.signal("go-b", 2)
-                self.until(lambda: SEEN[task.id] == ["b"])  # noqa: B023
-                task.signal("go-a", 1)
-                assert task.result(60) == [["a", 1], ["b", 2], [1, 2]] and not warn.called
+            task = self.client.submit(events.branches, is_group)
+            self.until(lambda: task.status().get("waits_for"))  # noqa: B023
+            task.signal("go-b", 2)
+            self.until(lambda: SEEN[task.id] == ["b"])  # noqa: B023
+            task.signal("go-a", 1)
+            assert task.result(60) == [["a", 1], ["b", 2], [1, 2]]
 
     def test_a_wait_ends_while_a_sibling_runs(self) -> None:
         task = self.client.submit(events.wait_beside_code)
@@ -247,19 +244,21 @@ class InThreads(Base):
         self.fails(task, "OSError: down")
         assert [(step.name, step.state) for step in task.steps()] == [("slow", "done")]
 
-    def test_a_timeout_around_a_wait_and_the_options_of_a_decorator_get_warnings(self) -> None:
-        with self.assertLogs("tenure", "WARNING") as logs:
-            task = self.client.submit(events.limited_wait)
-            self.await_wait(task, "go")
-            task.signal("go", 1)
-            assert (task.result(60), self.client.submit(events.decorated_step).result(60)) == (1, None)
-        assert "its own `timeout`" in str(logs.output) and "without the limits of its decorator" in str(logs.output)
+    def test_a_wait_within_a_timeout_is_watched_until_that_expires(self) -> None:
+        task = self.client.submit(events.limited_wait, 3600)
+        self.until(task.steps)
+        task.signal("go", 1)
+        assert (task.result(60), task.status()["attempts"]) == (1, 1)
+        self.check_pause(self.client.submit(events.limited_wait, 0.01), "", "has cancelled the wait `go`")
 
-    def test_a_race_of_asyncio_decides_nothing(self) -> None:
+    def test_a_timeout_that_keeps_a_task_awake_pauses_it(self) -> None:
+        with mock.patch("tenure._workflows.watcher.BUSY_MAX", 0.05):
+            self.check_pause(self.client.submit(events.limited_wait, 3600), "", "its own `timeout`")
+
+    def test_the_options_of_a_decorator_get_a_warning(self) -> None:
         with self.assertLogs("tenure", "WARNING") as logs:
-            task = self.client.submit(events.race_of_asyncio)
-            self.check_pause(task, "", "decide a race with `first`")
-        assert "race of asyncio" in str(logs.output) and not SEEN[task.id]
+            self.client.submit(events.decorated_step).result(60)
+        assert "without the limits of its decorator" in str(logs.output)
 
     def test_each_attempt_gets_the_same_winners(self) -> None:
         task = self.client.submit(events.race)

@@ -65,8 +65,8 @@ async def fail_beside_code() -> None:
 
 
 @tenure.task(retries=0)
-async def limited_wait() -> Any:
-    return await asyncio.wait_for(tenure.current().signal_async("go"), 3600)
+async def limited_wait(seconds: float) -> Any:
+    return await asyncio.wait_for(tenure.current().signal_async("go"), seconds)
 
 
 @tenure.task(retries=0)
@@ -139,7 +139,7 @@ def slip(way: str) -> None:
         "value": lambda: run.step("a", object),
         "chosen": lambda: run.step("a", fail, KeyError("card")),
         "inside": lambda: run.step("a", fail, NameError("loger")),
-        "stored": lambda: run.with_options(retries=0).step("a", fail, NameError("loger")),
+        "tried": lambda: run.with_options(retries=0).step("a", __import__, "no_such_carrier"),
     }
     ways[way]()
 
@@ -167,12 +167,14 @@ async def fail_in_branch(is_slip: bool, is_parked: bool) -> None:
 
 @tenure.task(retries=0)
 async def cancel_sibling(is_race: bool, is_parked: bool) -> None:
+    """Cancel a step after work outside of steps, which the next attempt cannot repeat in the same order."""
     run = tenure.current()
     await run.step_async("charge", text)
     slow = asyncio.ensure_future(run.signal_async("go") if is_parked else run.step_async("slow", until, bool))
     await until(lambda: state_of(run).steps.workflow.operations.parked or state_of(run).steps.running)
     if is_race:
         await run.step_async("fast", text)
+    await asyncio.sleep(0.05)
     slow.cancel()
     if not is_race:
         raise NameError("loger")
@@ -209,3 +211,14 @@ def status_keys() -> None:
 @tenure.task(retries=0)
 async def forget_await() -> None:
     tenure.current().step_async("ship", text)
+
+
+@tenure.task(retries=0)
+def read_undone() -> Any:
+    return tenure.current().undone_value()
+
+
+@tenure.task(retries=0)
+def refund_by_value() -> None:
+    tenure.current().step("charge", text, undo=read_undone.with_args())
+    raise tenure.Fatal("declined")

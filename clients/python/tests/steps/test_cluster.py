@@ -54,7 +54,7 @@ class InThreads(Real, cases.InThreads):
                 assert task.result(60) == ["ab", *pairs] and not logging.mock_calls
 
     def test_a_pause_holds_the_task_only_if_it_has_cut_off_code(self) -> None:
-        for is_race, text in ((False, "NameError"), (True, "decide a race")):
+        for is_race, text in ((False, "NameError"), (True, "`first`")):
             for is_parked in (False, True):
                 task = self.client.submit(events.cancel_sibling, is_race, is_parked)
                 pause = self.until(lambda: task.status().get("pause"))  # noqa: B023

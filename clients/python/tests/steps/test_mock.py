@@ -131,6 +131,18 @@ class InThreads(Mocked, cases.InThreads):
         self.answer("/retry", (404, {"code": "not-found", "detail": "no such path: /v1/tasks/t1/steps/retry"}))
         self.check_pause(self.client.submit(events.stubborn), "mail", "needs cluster version 9")
 
+    def test_a_race_of_asyncio_decides_nothing_without_numbers_for_the_ends(self) -> None:
+        with self.assertLogs("tenure", "WARNING") as logs:
+            task = self.client.submit(events.race_of_asyncio)
+            self.check_pause(task, "", "decide a race with `first`")
+        assert "race of asyncio" in str(logs.output) and not SEEN[task.id]
+
+    def test_an_undo_task_pauses_if_the_cluster_does_not_name_its_step(self) -> None:
+        known = len(self.notes)
+        self.client.submit(events.refund_by_value)
+        lines = self.until(lambda: [line for line in self.notes[known:] if "needs cluster version 10" in line])
+        self.check_pause(self.client.task(lines[0].partition("#")[0]), "", "`undone_value`")
+
     def test_a_call_takes_its_result_from_its_step(self) -> None:
         task = self.client.submit(flows.fail_after_waits)
         task.result(60)

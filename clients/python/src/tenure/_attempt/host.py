@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -47,6 +47,9 @@ class Host:
     def open_steps(self, attempt: Attempt) -> Workflow | None:
         """Return the steps of the task. This is called at their first use, so that other tasks pay nothing."""
         return None
+
+    def pass_time(self, names: Collection[str], seconds: float) -> None:
+        """Let the events happen that these steps have awaited for so long. In a cluster, they happen by themselves."""
 
     def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
         """Return the asyncio tasks that the function has started."""

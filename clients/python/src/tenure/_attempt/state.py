@@ -32,6 +32,10 @@ class Assignment(NamedTuple):
     steps_key: str | None = None
     #: True if the task can go on at another worker.
     may_repeat: bool = False
+    #: True for the undo task of a step.
+    undoes_step: bool = False
+    #: The ``task`` and the name of that ``step``. A cluster before version 10 does not tell them.
+    undoes: Mapping[str, str] | None = None
 
 
 class State:

@@ -103,7 +103,7 @@ class Steps:
             return result
         finally:
             if self.workflow is not None:
-                await self.workflow.operations.close(has_failed=has_failed)
+                await self.workflow.close(has_failed=has_failed)
 
 
 #: The step in whose code the context was made, or ``None`` in the rest of the function.

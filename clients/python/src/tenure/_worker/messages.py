@@ -66,6 +66,8 @@ class Start(NamedTuple):
     is_child: bool = False
     undoes_step: bool = False
     restarts: int = 0
+    #: The task and the step that it undoes.
+    undoes: dict[str, str] | None = None
 
 
 class Lease(NamedTuple):

@@ -199,6 +199,7 @@ class Registration:
             has_steps=given.get("has_steps", False),
             is_child=given.get("is_child", False),
             undoes_step=given.get("undoes_step", False),
+            undoes=given.get("undoes"),
             step_key=given.get("step_key"),
             restarts=given.get("restarts", 0),
         )

@@ -340,7 +340,13 @@ class Runner:
         input = start.payload, names_in(start.headers or {}, start.kind)
         is_in_workflow = start.has_steps or start.is_child or start.undoes_step
         assignment = Assignment(
-            self._functions.get(start.kind), input, is_in_workflow, start.step_key, start.may_repeat
+            self._functions.get(start.kind),
+            input,
+            is_in_workflow,
+            start.step_key,
+            start.may_repeat,
+            start.undoes_step,
+            start.undoes,
         )
         host = _RunnerHost(self._uplink, start, known_retry=False if is_aborted else None)
         state_of(attempt).assign(host, assignment, has_steps=start.has_steps)

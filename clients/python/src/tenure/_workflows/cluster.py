@@ -26,9 +26,10 @@ from ..tasks import Call
 from .cache import Snapshot, StepCache
 from .commands import with_whole_outputs
 from .records import Record, blamed, check_kind, has_ended
+from .task_requests import TaskRequests
 
 
-class ClusterStore:
+class ClusterStore(TaskRequests):
     """Sends the requests of an attempt. ``connect`` returns the connections of this process."""
 
     def __init__(self, attempt: Attempt, connect: Callable[[], Transport], cache: StepCache) -> None:

@@ -1,42 +1,67 @@
-"""Inspection of ``asyncio``, which has no public way to tell what a task awaits.
-
-A loop that lacks one of these attributes costs a warning or a second of delay, and changes no outcome.
-"""
+"""Inspection of ``asyncio``, which has no public way to tell what is ready to run, or what a task awaits."""
 
 from __future__ import annotations
 
 import asyncio
-import gc
+import enum
 import inspect
 from collections.abc import Collection, Iterator
-from types import FrameType, MethodType
 from typing import Any
 
 from .._attempt.context import CURRENT
 from .._attempt.state import state_of
 from .._attempt.steps import STEP
 from ..attempts import Attempt
+from ..steps._coroutines import TURNS
+from .stacks import callbacks_of, calls_of, without_queued
 
 
-def has_foreign_work(attempt: Attempt, parked: Collection[object]) -> bool:
-    """Return true if the function has a timer outside of steps, or a busy task beside the ``parked`` ones."""
-    for timer in getattr(asyncio.get_running_loop(), "_scheduled", ()):
-        context = getattr(timer, "_context", {})
-        if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
-            return True
+class Activity(enum.IntEnum):
+    """The part of an attempt that is ready to run. Of several, the last one counts."""
+
+    NONE = enum.auto()
+    STEP = enum.auto()
+    FUNCTION = enum.auto()
+    #: A timer of the function has fired that does more than end a sleep.
+    TIMEOUT = enum.auto()
+
+
+def activity_of(attempt: Attempt, turn: int) -> Activity:
+    """Return the work that the loop has ready. A loop that hides it counts as working for some turns."""
+    ready = getattr(asyncio.get_running_loop(), "_ready", None)
+    if ready is None:
+        return Activity.FUNCTION if turn < TURNS else Activity.NONE
+    activity = Activity.NONE
+    for handle in ready.copy():
+        if handle._context.get(CURRENT) is not attempt or handle.cancelled():
+            continue
+        if handle._context.get(STEP) is not None:
+            activity = max(activity, Activity.STEP)
+        elif isinstance(handle, asyncio.TimerHandle) and not _ends_sleep(handle):
+            return Activity.TIMEOUT
+        else:
+            activity = Activity.FUNCTION
+    return activity
+
+
+def has_foreign_work(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> bool:
+    """Return true if the function has any timer outside of steps, or a busy task beside the ``resting`` ones."""
+    return any(_timers_of(attempt)) or has_busy_branch(attempt, resting)
+
+
+def has_busy_branch(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> bool:
+    """Return true if a task beside the ``resting`` ones can go on without them. A timeout does not count."""
+    if any(map(_ends_sleep, _timers_of(attempt))):
+        return True
     state = state_of(attempt)
-    tasks = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task}
-    if not (busy := {task for task in tasks if task not in parked and _is_busy(task)}):
-        return False
-    # A branch may queue behind a sibling that waits. A lock that only other attempts hold is foreign.
-    locks = {lock for task in tasks - busy for lock in _locks_of(task)}
-    queued = {waiter for lock in locks for waiter in getattr(lock, "_waiters", None) or ()}
-    return any(getattr(task, "_fut_waiter", None) not in queued for task in busy)
+    others = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task and task not in resting}
+    busy = set(filter(_is_busy, others))
+    return bool(busy and without_queued(busy, resting, others - busy))
 
 
 def is_racing(task: object) -> bool:
     """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` awaits this task."""
-    for callback, _ in _callbacks(task):
+    for callback, _ in callbacks_of(task):
         owner = getattr(callback, "__qualname__", "").partition(".")[0]
         if owner in ("as_completed", "_AsCompletedIterator"):
             return True
@@ -45,43 +70,37 @@ def is_racing(task: object) -> bool:
     return False
 
 
+def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:
+    for timer in getattr(asyncio.get_running_loop(), "_scheduled", ()):
+        context = getattr(timer, "_context", {})
+        if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
+            yield timer
+
+
+def _ends_sleep(timer: Any) -> bool:
+    return getattr(timer._callback, "__name__", "") == "_set_result_unless_cancelled"
+
+
 def _is_busy(task: asyncio.Task[Any]) -> bool:
     awaited = getattr(task, "_fut_waiter", None)
     # The code of a step may leave a task behind, such as the reader of a connection.
-    if task.done() or any(context.get(STEP) for _, context in _callbacks(awaited)):
+    if task.done() or any(context.get(STEP) for _, context in callbacks_of(awaited)):
         return False
     return awaited is None or not (_is_join(awaited) or _is_in_join(task))
 
 
 def _is_join(future: Any) -> bool:
-    children = getattr(future, "_children", ())
-    return all(it.done() or _is_join(it) for it in children) if children else isinstance(future, asyncio.Task)
+    if children := getattr(future, "_children", ()):
+        return all(it.done() or _is_join(it) for it in children)
+    is_shield = any(getattr(it, "__qualname__", "").startswith("shield.") for it, _ in callbacks_of(future))
+    return is_shield or isinstance(future, asyncio.Task)
 
 
 def _is_in_join(task: asyncio.Task[Any]) -> bool:
-    calls = ((frame.f_globals.get("__name__"), frame.f_code.co_name) for _, frame in _calls(task))
+    calls = [(frame.f_globals.get("__name__"), frame.f_code.co_name) for _, frame in calls_of(task)]
+    if calls[-1:] == [("asyncio.tasks", "wait_for")]:  # Before Python 3.12, it runs its argument in another task.
+        return True
     return any(module == "asyncio.taskgroups" or (module, name) in _JOINS for module, name in calls)
-
-
-def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
-    """Yield the locks and semaphores on the stack of a task. ``async with`` keeps their ``__aexit__`` there."""
-    for call in _calls(task):
-        for value in gc.get_referents(*call):
-            # `isinstance` would evaluate a lazy object of the application.
-            owner = value.__self__ if type(value) is MethodType else value
-            if issubclass(type(owner), (asyncio.Lock, asyncio.Semaphore)):
-                yield owner
-
-
-def _calls(task: asyncio.Task[Any]) -> Iterator[tuple[object, FrameType]]:
-    coroutine: Any = task.get_coro()
-    while frame := getattr(coroutine, "cr_frame", None):
-        yield coroutine, frame
-        coroutine = coroutine.cr_await
-
-
-def _callbacks(future: object) -> Any:
-    return getattr(future, "_callbacks", None) or ()
 
 
 #: The coroutines in which ``wait`` and ``as_completed`` await other tasks.

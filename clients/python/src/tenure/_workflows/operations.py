@@ -1,12 +1,13 @@
 """The open operations of an attempt: its steps, waits and children, of which any number may run side by side.
 
-An operation is *active* while its code or a request runs, and *parked* while its stored step is not ready. It returns a
-stored outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of the attempt.
+An operation is *parked* while its stored step is not ready, and *active* at any other time. It returns a stored
+outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of the attempt.
 
 * The first ending is reported, whatever the function does. No operation begins after it.
 * Only a cancellation yields to an error of the function, because a ``TaskGroup`` cancels at the error of a branch.
 * An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that.
-* The order of completion is not stored. So a function that cancels the loser of a race must not go on.
+* The function may cancel an operation as it reacts to an outcome, because the sequencer repeats that in each attempt.
+  It must not go on after any other cancellation, or if that outcome has no number.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._attempt.state import state_of
@@ -25,7 +27,9 @@ from ..steps._coroutines import Notifier, in_thread, pass_turns
 from ..steps._mistakes import SLIPS, warn
 from ..steps.errors import StepAborted, StepFailed, Suspended
 from .event_loop import is_racing
-from .records import check_name
+from .records import Record, Records, check_name
+from .sequencer import Sequencer
+from .setbacks import Setbacks
 
 T = TypeVar("T")
 
@@ -33,9 +37,10 @@ T = TypeVar("T")
 class Operations:
     """The state that the operations of an attempt share. ``end`` notes an ending. Any thread may use it."""
 
-    def __init__(self, attempt: Attempt, end: Callable[[BaseException], None]) -> None:
+    def __init__(self, attempt: Attempt, records: Records, end: Callable[[BaseException], None]) -> None:
         self.attempt = attempt
         self.state = state_of(attempt)
+        self.records = records
         self.end = end
         self.names: set[str] = set()
         self.active: set[Operation] = set()
@@ -43,16 +48,17 @@ class Operations:
         self.parked: dict[Operation, str] = {}
         #: Notified when no operation is active.
         self.idle = Notifier()
+        #: Notified when the sequencer may have something to do.
+        self.changed = Notifier()
         #: The number of changes to these two collections. It serves as a logical clock.
         self.changes = 0
         self.last_return = 0
-        #: The times between which each failed step was open.
-        self.failures: dict[str, tuple[int, int]] = {}
-        #: True if a step has had an error, a timeout or a failed child, and no code of a step has begun since.
-        self.has_setback = False
-        #: The name of an operation that was cancelled after a sibling had returned.
+        #: False if the last outcome that the function has seen has no number.
+        self.is_ordered = True
+        self.setbacks = Setbacks()
+        #: The name of an operation that has lost a race which the next attempt may decide differently.
         self.loser: str | None = None
-        #: The name of a step that was cancelled while its code ran.
+        #: The name of a step whose code was cancelled, and would run again in the next attempt.
         self.cut_off: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
@@ -60,6 +66,7 @@ class Operations:
         self.is_closed = self.has_failed = False
         #: The time in seconds that the function gets after its ending.
         self.grace = GRACE
+        self._sequencers: dict[asyncio.AbstractEventLoop, Sequencer] = {}
         self._lock = threading.RLock()
 
     def claim(self, name: str) -> None:
@@ -70,6 +77,17 @@ class Operations:
                     f'the step `{name}` is used twice; number the steps of a loop, as in f"{name}-{{number}}"'
                 )
             self.names.add(name)
+            self.setbacks.note_new_step()
+
+    def sequencer(self) -> Sequencer:
+        """Return the sequencer of the running event loop."""
+        loop = asyncio.get_running_loop()
+        return self._sequencers.get(loop) or self._sequencers.setdefault(loop, Sequencer(self, self.records))
+
+    def tasks(self) -> set[asyncio.Task[Any]]:
+        """Return the asyncio tasks that are in an operation."""
+        with self._lock:
+            return {operation.task for operation in (*self.active, *self.parked) if operation.task}
 
     def move(self, operation: Operation, *, is_active: bool = False, awaits: str | None = None) -> None:
         """Make an operation active, park it, or else remove it."""
@@ -79,6 +97,7 @@ class Operations:
             self.parked.pop(operation, None)
             if awaits is not None:
                 self.parked[operation] = awaits
+            self.changed.notify()
             if not self.active:
                 self.idle.notify()
                 self.state.ending.stop_within(self.grace)
@@ -88,6 +107,20 @@ class Operations:
             for operation in filter(self.parked.__contains__, operations):
                 self.move(operation, is_active=True)
                 operation.woken.notify()
+
+    def release(self, *operations: Operation) -> None:
+        """Let these operations go on, whether they are parked, at a gate or waiting for their turn."""
+        self.wake(*operations)
+        for operation in operations:
+            operation.is_at_gate = operation.awaits_turn = False
+            operation.woken.notify()
+
+    def abort(self, error: BaseException) -> None:
+        """End the attempt for an error outside of any operation."""
+        with suppress(Exception, Suspended, StepAborted):
+            self.end(error)
+        with self._lock:
+            self.release(*self.active, *self.parked)
 
     def suspension(self, *names: str) -> Suspended:
         """Return the ending that waits for these steps and for all parked ones."""
@@ -124,11 +157,6 @@ class Operations:
             ending.needs_resume = True
             ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
-    def failed_beside(self, name: str) -> list[str]:
-        """Return the failed steps that were open together with this one."""
-        began, ended = self.failures.get(name, (0, 0))
-        return [other for other, (start, end) in self.failures.copy().items() if start <= ended and began <= end]
-
     async def close(self, *, has_failed: bool) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, has_failed
@@ -148,56 +176,111 @@ class Operations:
 class Operation:
     """The context manager around one operation. Unless it ``is_async``, its coroutines block and never yield."""
 
-    def __init__(self, operations: Operations, name: str, is_async: bool, *, is_new: bool = True) -> None:
+    def __init__(
+        self,
+        operations: Operations,
+        name: str,
+        is_async: bool,
+        *,
+        is_new: bool = True,
+        has_code: bool = False,
+        returns_handle: bool = False,
+    ) -> None:
         self._all = operations
         self._attempt = operations.attempt
         self._state = operations.state
         self._is_new = is_new
+        self._has_code = has_code
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
+        self._sequencer = operations.sequencer() if is_async else None
         self.name = name
+        #: The step whose end decides its turn. An operation that returns a handle has none.
+        self.step = None if returns_handle else name
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
         self.began = operations.changes + 1
         self.woken = Notifier()
         #: The error that the code of its step has raised.
         self.raised: Exception | None = None
+        #: True if it returns a timeout or failed children.
+        self.has_setback = False
+        self.is_at_gate = self.awaits_turn = self.is_sending = False
+        #: True if the code of its step was cancelled.
+        self.is_cut_off = False
+        #: True if the function has cancelled it as a reaction to an outcome.
+        self.is_cancelled_in_order = False
+        self._is_finishing_request = False
+        self._earlier_cancels = _cancels_of(self.task)
+
+    @property
+    def is_cancelling(self) -> bool:
+        """True between a cancellation and the end of its code or request. Python tells the former from 3.11 on."""
+        return self._is_finishing_request or _cancels_of(self.task) > self._earlier_cancels
 
     async def __aenter__(self) -> Operation:
         try:
             self._enter()
-            if self.is_async:
-                await asyncio.sleep(0)  # Its siblings enter before it returns, also if it is stored.
-                if is_racing(self.task):
-                    warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
+            if self.is_async and self.step is None:
+                await asyncio.sleep(0)  # It passes no gate, and a loser may have been cancelled just now.
             self._all.refuse_after_race()
         except BaseException as error:
-            await self.__aexit__(None, error, None)
+            await self._leave(error)
             raise
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if error is None or isinstance(error, StepFailed):
-            self._all.last_return = self._all.changes
-            if error is not None:
-                self._all.has_setback, self._all.failures[error.step] = True, (self.began, self._all.changes)
-            self._all.move(self)
+        if error is not None and not isinstance(error, StepFailed):
+            await self._leave(error)
             return
+        if error is not None:
+            self._all.setbacks.note_failure(error.step, self.began, self._all.changes)
         try:
-            # The error of a function stands, whatever becomes of the branches that it has left behind.
-            if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
-                self._end(error)
-        finally:
-            if self._state.ending.error is not None:
-                self._all.wake(*self._all.parked)
-            self._all.move(self)
-            if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
-                # The attempt reports the ending, so asyncio need not log it.
-                self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
-                await self._all.until_idle()
+            await self._await_turn()
+        except BaseException as interruption:
+            await self._leave(interruption)
+            raise
+        self._all.last_return = self._all.changes
+        if error is not None:
+            self._all.setbacks.note_failure(error.step, self.began, self._all.changes)
+        if error is not None or self.has_setback:
+            self._all.setbacks.note_seen(self.name if error is None else error.step)
+        self._remove()
 
     async def request(self, function: Callable[..., T], /, *args: Any) -> T:
         """Call a function that blocks."""
         return await in_thread(function, *args) if self.is_async else function(*args)
+
+    async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
+        """Change the step, and keep the answer. A cancellation waits for it, so that no later request overtakes it."""
+
+        def send() -> Record:
+            return self._all.records.note(function(*args))
+
+        if not self.is_async:
+            return send()
+        answer, self.is_sending = in_thread(send), True
+        try:
+            await asyncio.wait([answer])
+        except asyncio.CancelledError:
+            self._judge_cancellation()
+            self._is_finishing_request = True
+            answer.add_done_callback(lambda it: it.cancelled() or it.exception())
+            if not self._attempt.stopped.is_set():
+                await asyncio.wait([answer])
+            raise
+        finally:
+            self.is_sending = False
+            self._all.changed.notify()
+        return answer.result()
+
+    async def pass_gate(self) -> None:
+        """Wait until work without a stored outcome may begin."""
+        if self.is_async:
+            self.is_at_gate = True
+            await self._until_released()
+        # A function that returns waits for the code of the steps that it has left behind.
+        if self._all.has_failed or not self._has_code:
+            self.refuse_if_late()
 
     async def park(self, name: str) -> None:
         """Wait until a step is ready, or raise the ending of the attempt."""
@@ -229,6 +312,49 @@ class Operation:
         if self._is_new:
             self._all.claim(self.name)
         self._all.move(self, is_active=True)
+        if self._sequencer:
+            self._sequencer.add(self)
+
+    async def _await_turn(self) -> None:
+        if (order := self._all.records.orders.get(self.step or "")) is None:
+            self.step = None
+        if self.is_async:
+            self.awaits_turn = True
+            await self._until_released()
+            if order == 0 and is_racing(self.task):
+                warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
+        if order is not None:
+            self._all.is_ordered = order > 0
+
+    async def _until_released(self) -> None:
+        self._all.changed.notify()
+        await self.woken.until(lambda: not (self.is_at_gate or self.awaits_turn))
+        self._all.refuse_after_ending()
+        self._all.refuse_after_race()
+
+    async def _leave(self, error: BaseException) -> None:
+        """End an operation that has no outcome."""
+        try:
+            if isinstance(error, asyncio.CancelledError):
+                self._judge_cancellation()
+            if self.is_cut_off and not (self.is_cancelled_in_order and self._all.is_ordered):
+                self._all.cut_off = self.name
+            # The error of a function stands, whatever becomes of the branches that it has left behind.
+            if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
+                self._end(error)
+        finally:
+            if self._state.ending.error is not None:
+                self._all.wake(*self._all.parked)
+            self._remove()
+            if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
+                # The attempt reports the ending, so asyncio need not log it.
+                self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
+                await self._all.until_idle()
+
+    def _remove(self) -> None:
+        if self._sequencer:
+            self._sequencer.discard(self)
+        self._all.move(self)
 
     def _end(self, error: BaseException) -> None:
         attempt, state = self._attempt, self._state
@@ -241,30 +367,41 @@ class Operation:
         else:
             self._all.end(error)
 
+    def _judge_cancellation(self) -> None:
+        if self._sequencer and not self._is_finishing_request:
+            self.is_cancelled_in_order |= self._sequencer.is_reacting
+
     def _note_cancellation(self) -> None:
-        if self._all.last_return >= self.began:
+        has_lost = self._all.last_return >= self.began
+        if has_lost and not self._all.is_ordered:
             self._all.loser = self.name
-            return
-        if self in self._all.parked:
-            warn_of_foreign_work(self._attempt, self.name)
-            self._all.cancellation = self._all.suspension()
+        elif self.is_cancelled_in_order or self._all.is_closed:
+            if self._sequencer:
+                self._sequencer.is_reacting = True  # A `TaskGroup` raises its error only now.
+        elif not self._has_code:
+            why = f"a timeout or other work outside of steps has cancelled the wait `{self.name}`"
+            self._end_for(Suspended("", f"{why}, which the next attempt cannot repeat; {RIGHT_WAYS}"))
+        elif has_lost:
+            self._all.loser = self.name
         else:
             remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
-            self._all.cancellation = asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}")
-        self._all.end(self._all.cancellation)
+            self._end_for(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
+
+    def _end_for(self, cancellation: BaseException) -> None:
+        self._all.cancellation = cancellation
+        self._all.end(cancellation)
 
 
 class _LeftBehind(asyncio.CancelledError):
     """Ends a branch whose function has ended."""
 
 
-def warn_of_foreign_work(attempt: Attempt, name: str) -> None:
-    warn(
-        attempt,
-        f"the wait `{name}` ends this attempt, and with it any timeout or other work around it; "
-        "give the wait its own `timeout`, use `first`, or put the work into a step",
-    )
+def _cancels_of(task: Any) -> int:
+    return int(task.cancelling()) if hasattr(task, "cancelling") else 0
 
+
+#: The end of a message about work beside a wait.
+RIGHT_WAYS = "give the wait its own `timeout`, use `first`, or put the work into a step"
 
 #: The time in seconds from an ending until the worker stops the function, and the same if that tries further steps.
 GRACE = 30.0

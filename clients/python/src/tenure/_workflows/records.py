@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections import deque
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol
 
@@ -37,7 +38,7 @@ class Store(Protocol):
         """Name the step that a replay runs again if the attempt fails now."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        """Begin a ``sleep`` or the wait for a ``signal``. ``end`` may name the sources of that, in ``of``."""
+        """Begin a ``sleep`` or the wait for a ``signal``. Sources in ``end["of"]`` replace those of an open wait."""
 
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -47,15 +48,33 @@ class Store(Protocol):
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
         """Return the status of each child, with its input and headers. After the step's end, outputs are whole."""
 
+    def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        """Submit a task that is independent of this one, with an idempotency key. Returns its id."""
+
+    def requeue(self, signal: str, value: bytes, id: str) -> None:
+        """Add a signal to the queue of the task, once for each ``id``."""
+
+    def undone_step(self, task: str, name: str) -> Record | None:
+        """Return the step of another task that this task undoes."""
+
 
 class Records:
-    """The reached steps, as an attempt has last seen them."""
+    """The reached steps, as an attempt has last seen them. Any thread may use it."""
 
     def __init__(self, attempt: Attempt, store: Store) -> None:
         self._attempt = attempt
         self._store = store
         self._by_name: dict[str, Record] = {}
-        self._reading = threading.Lock()
+        self._reading, self._changing = threading.Lock(), threading.Lock()
+        #: The steps that earlier attempts have reached.
+        self._earlier: list[str] = []
+        #: Those of them that had ended and that this attempt is still expected to reach, by their numbers.
+        self._expected: deque[tuple[int, str]] = deque()
+        self._numbers: set[int] = set()
+        #: The number of the end of each step that has ended. It is 0 for an end before cluster version 10.
+        self.orders: dict[str, int] = {}
+        #: The highest number up to which all ends are known.
+        self.complete_through = 0
         self.is_read = not state_of(attempt).steps.are_stored
         #: True if an answer has said that an operator drains the worker.
         self.is_draining = False
@@ -63,16 +82,31 @@ class Records:
     def __getitem__(self, name: str) -> Record:
         return self._by_name[name]
 
+    def get(self, name: str) -> Record | None:
+        return self._by_name.get(name)
+
     def read(self) -> None:
         """Read the steps of earlier attempts, once."""
         with self._reading:
             if not self.is_read:
                 # Only the cluster can tell what becomes of an early signal or skip.
-                self._by_name = {record["name"]: record for record in self._store.read() if record["is_reached"]}
+                reached = [record for record in self._store.read() if record["is_reached"]]
+                for record in reached:
+                    self._keep(record)
+                self._earlier = [record["name"] for record in reached]
+                self._expected = deque(sorted((order, name) for name, order in self.orders.items()))
                 self.is_read = True
 
-    def refresh(self, names: Collection[str]) -> None:
-        self._by_name.update({record["name"]: record for record in self._store.read() if record["name"] in names})
+    def refresh(self, names: Container[str]) -> None:
+        """Learn of all ends, and of any change in these steps. An answer in flight may be newer for the others."""
+        with self._reading:
+            # A list with several pages is no snapshot, so it may lack an end that has happened during the read.
+            highest = max(self._numbers.copy(), default=0)
+            for record in self._store.read():
+                if has_ended(record) or record["name"] in names:
+                    self._keep(record)
+            with self._changing:
+                self._complete(highest)
 
     def find(self, name: str, kind: str) -> Record | None:
         if record := self._by_name.get(name):
@@ -80,11 +114,42 @@ class Records:
         return record
 
     def note(self, record: Record) -> Record:
-        """Keep the answer to a change, and return it."""
-        self._by_name[record["name"]] = record
+        """Keep the answer to a change, and return the latest state of its step."""
+        self._keep(record)
         state_of(self._attempt).steps.are_stored = True
         self.is_draining |= record.get("is_draining", False)
-        return record
+        return self._by_name[record["name"]]
+
+    def has_unreached(self, reached: Collection[str]) -> bool:
+        """Return true if earlier attempts have reached other steps than these."""
+        return any(name not in reached for name in self._earlier)
+
+    def first_unreached(self, reached: Container[str], *, before: float) -> str | None:
+        """Return the first expected step beside these, if an earlier attempt has seen it end before a number."""
+        with self._changing:
+            while self._expected and self._expected[0][1] in reached:
+                self._expected.popleft()
+            return self._expected[0][1] if self._expected and self._expected[0][0] < before else None
+
+    def stop_expecting(self, *, before: float) -> None:
+        with self._changing:
+            self._expected = deque(it for it in self._expected if it[0] >= before)
+
+    def _keep(self, record: Record) -> None:
+        with self._changing:
+            if (name := record["name"]) in self.orders:
+                return
+            self._by_name[name] = record
+            if has_ended(record):
+                self.orders[name] = record.get("end_order") or 0
+                self._numbers.add(self.orders[name])
+                self._complete(0)
+
+    def _complete(self, through: int) -> None:
+        through = max(through, self.complete_through)
+        while through + 1 in self._numbers:
+            through += 1
+        self.complete_through = through
 
 
 def check_name(name: object) -> None:

@@ -10,7 +10,7 @@ from .._forms.fields import decoded, millis, moment, value_of
 from .._forms.results import retyped
 from ..errors import Mistake
 from ..steps.errors import Suspended
-from .records import Record, as_type, check_name, reading
+from .records import Record, as_type, check_name, has_ended, reading
 
 
 def end_fields(end: float | timedelta | datetime | None) -> dict[str, Any]:
@@ -30,6 +30,12 @@ def source_fields(name: str, sources: Sequence[str], types: Mapping[str, Any]) -
     if unknown := types.keys() - set(sources):
         raise Mistake(f"the wait `{name}` has a type for `{min(unknown)}`, but does not wait for it")
     return {"of": sources}
+
+
+def has_other_sources(record: Record, fields: Mapping[str, Any]) -> bool:
+    """Return true if an open wait has sources, and the code gives it others."""
+    stored, given = record.get("of"), fields.get("of")
+    return bool(stored and given and not has_ended(record) and [*stored] != [*given])
 
 
 def winner_of(record: Record, sources: Collection[str]) -> str | None:

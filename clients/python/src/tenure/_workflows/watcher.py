@@ -1,4 +1,9 @@
-"""The watcher of parked operations. It lets them go on beside active ones, and suspends an attempt that only waits."""
+"""The watcher of parked operations.
+
+It lets them go on beside active operations and busy branches, and suspends an attempt that only waits. If a branch
+stays busy outside of steps, the task pauses: a suspension would cut that branch off, and the attempt would hold a
+worker for as long as the wait lasts.
+"""
 
 from __future__ import annotations
 
@@ -7,21 +12,24 @@ from contextlib import suppress
 from contextvars import Context
 
 from .._base.clock import now
-from ..steps._coroutines import in_thread, pass_turns
+from ..steps._coroutines import TURNS, in_thread, pass_turns
 from ..steps.errors import Suspended
-from .event_loop import has_foreign_work
-from .operations import Operations, warn_of_foreign_work
+from .abandoned import AbandonedWaits
+from .event_loop import Activity, activity_of, has_foreign_work
+from .operations import RIGHT_WAYS, Operations
 from .records import Records, is_ready
 
 
 class Watcher:
     """Has a task in each event loop with a parked operation."""
 
-    def __init__(self, operations: Operations, records: Records) -> None:
+    def __init__(self, operations: Operations, records: Records, abandoned: AbandonedWaits) -> None:
         self._all = operations
         self._attempt = operations.attempt
         self._records = records
+        self._abandoned = abandoned
         self._tasks: dict[asyncio.AbstractEventLoop, asyncio.Task[None]] = {}
+        self._read_at = 0.0
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
@@ -30,58 +38,68 @@ class Watcher:
             self._tasks[loop] = Context().run(loop.create_task, self._watch())
 
     async def _watch(self) -> None:
+        self._read_at = now()
         await asyncio.sleep(0)  # With eager tasks, this runs before the operation has parked.
-        next_read = now() + READ_INTERVAL
-        while self._all.parked:
-            if not self._all.active:
-                await self._suspend_at_rest()
-            elif now() < next_read:
-                with suppress(asyncio.TimeoutError):
-                    await asyncio.wait_for(self._all.idle.until(lambda: not self._all.active), next_read - now())
-            else:
-                await self._wake_ready()
-                next_read = now() + READ_INTERVAL
+        try:
+            while self._all.parked:
+                if not self._all.active:
+                    await self._suspend_at_rest()
+                elif (left := self._read_at + READ_INTERVAL - now()) > 0:
+                    await self._all.idle.next(left)
+                else:
+                    await self._wake_ready()
+        except (Exception, Suspended) as error:
+            self._all.abort(error)
 
     async def _wake_ready(self) -> None:
         # An operation that parks during the read may know a newer record.
         parked = self._all.parked.copy()
+        await in_thread(self._all.state.host.pass_time, {*parked.values()}, now() - self._read_at)
         with suppress(Exception, Suspended):  # The next read or the next attempt finds them.
-            await in_thread(self._records.refresh, set(parked.values()))
+            await in_thread(self._records.refresh, {*parked.values()})
+        self._read_at = now()
         self._all.wake(*(operation for operation, name in parked.items() if is_ready(self._records[name])))
 
     async def _suspend_at_rest(self) -> None:
-        """Suspend the attempt, unless one of its operations changes first."""
-        changes, end = self._all.changes, now() + FOREIGN_WORK_MAX
+        """Suspend the attempt or pause the task, unless one of the operations changes first."""
+        changes, since = self._all.changes, now()
+        if self._abandoned:
+            await in_thread(self._abandoned.withdraw)
         # Work that ends just before one look has reached its next operation by the second.
-        while (is_busy := await self._is_busy() or await self._is_busy()) and now() < end:
+        while (is_busy := await self._is_busy() or await self._is_busy()) and now() < since + BUSY_MAX:
             if self._all.changes != changes:
                 return
-            await asyncio.sleep(LOOK_INTERVAL)
+            # Most work and most children are short, so the first looks and reads follow each other quickly.
+            interval = min(max(now() - since, LOOK_INTERVAL), READ_INTERVAL)
+            if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
+                await self._wake_ready()
+            else:
+                await self._all.changed.next(interval / 2)
         if self._all.changes != changes:
             return
-        if not self._all.is_closed or self._all.state.steps.root in self._parked_tasks():
+        if not self._all.is_closed or self._all.state.steps.root in self._all.tasks():
             self._suspend(is_busy)
         self._all.wake(*self._all.parked)
 
     def _suspend(self, is_busy: bool) -> None:
-        suspension, root = self._all.suspension(), self._all.state.steps.root
-        self._all.state.ending.note(suspension)
+        ending, root = self._all.suspension(), self._all.state.steps.root
         if is_busy:
-            warn_of_foreign_work(self._attempt, suspension.step)
-            if root and root.get_loop() is asyncio.get_running_loop() and root not in self._parked_tasks():
-                root.cancel()
+            why = f"a timeout or other work outside of steps has gone on for {BUSY_MAX:g} s beside the wait"
+            ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {RIGHT_WAYS}")
+        self._all.state.ending.note(ending)
+        if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._all.tasks():
+            root.cancel()
 
     async def _is_busy(self) -> bool:
         await pass_turns()
-        return has_foreign_work(self._attempt, self._parked_tasks())
-
-    def _parked_tasks(self) -> set[object]:
-        return {operation.task for operation in self._all.parked.copy()}
+        is_running = activity_of(self._attempt, TURNS) > Activity.STEP
+        return is_running or has_foreign_work(self._attempt, self._all.tasks())
 
 
-#: The time in seconds between two reads of the steps, while some operations are active and others are parked.
+#: The time in seconds between two reads of the steps, while some operations are parked and the attempt goes on.
 READ_INTERVAL = 1.0
+READ_INTERVAL_MIN = 0.2
 
-#: The time in seconds for which work outside of steps delays a suspension, and the time between two looks at it.
-FOREIGN_WORK_MAX = 1.0
+#: The time in seconds for which work outside of steps delays a suspension, and the least time between two looks at it.
+BUSY_MAX = 30.0
 LOOK_INTERVAL = 0.02

@@ -13,24 +13,28 @@ from typing import Any, NoReturn, TypeVar
 
 from .._attempt.effects import key_of_effect
 from .._attempt.state import state_of
+from .._calls.options import TaskOptions
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
-from .._forms.fields import decoded, value_of
+from .._forms.fields import check_options, decoded, value_of
+from .._forms.values import dumps
 from .._submission.describe import resolve
 from ..attempts import Attempt
 from ..errors import Mistake, Stopped
 from ..steps._coroutines import in_thread
-from ..steps._mistakes import name_task, pause_for
+from ..steps._mistakes import is_slip, name_task, pause_for, warn
 from ..steps.errors import StepFailed, Suspended
 from ..steps.races import First, Started
 from ..tasks import Call
+from .abandoned import AbandonedWaits
 from .children import Children
 from .code import CodeRun, check_code
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
 from .tries import Tries
-from .waits import end_fields, signal_value, source_fields, winner_of
+from .undone import undone_value
+from .waits import end_fields, has_other_sources, signal_value, source_fields, winner_of
 from .watcher import Watcher
 
 T = TypeVar("T")
@@ -48,8 +52,12 @@ class Workflow:
         self._store = store
         self._retry_on = retry_on
         self._records = Records(attempt, store)
-        self.operations = Operations(attempt, self._end)
-        self._watcher = Watcher(self.operations, self._records)
+        self.operations = Operations(attempt, self._records, self._end)
+        self._setbacks = self.operations.setbacks
+        self._abandoned = AbandonedWaits(attempt, store, self._records)
+        self._watcher = Watcher(self.operations, self._records, self._abandoned)
+        #: The children from :meth:`start` that no operation has waited for.
+        self._unawaited: set[str] = set()
         #: The last step whose outcome this attempt has stored.
         self._last_saved: str | None = None
 
@@ -58,7 +66,7 @@ class Workflow:
     async def step(
         self, name: str, function: Any, args: Any, kwargs: Named, undo: Any, options: Named, *, is_async: bool = False
     ) -> Any:
-        async with Operation(self.operations, name, is_async) as operation:
+        async with Operation(self.operations, name, is_async, has_code=True) as operation:
             record, run = await self._known(operation, "run"), None
             while record is None or not has_ended(record):
                 if record and record.get("is_resting"):
@@ -70,15 +78,29 @@ class Workflow:
                     check_code(self._attempt, name, function, kwargs, options)
                 else:
                     operation.refuse_if_late()
+                await self._begin_work(operation)
                 if (record := await self._announce(operation, record, undo)) and has_ended(record):
                     break
                 run = await self._run(operation, code, tries)
-                if run.error is not None and tries is None and verdict(run.error, self._retry_on)[0]:
+                if run.error is not None and self._ends_attempt(run.error, tries):
                     raise run.error
                 record = await self._record_try(operation, run, tries, (record or {}).get("tries", 0) + 1)
-            if run is None:
-                self._drop_effects(record.get("written", ()))
-            return _step_value(record, function, operation.raised)
+            value = _step_value(record, function, operation.raised)
+        self._drop_effects(record.get("written", ()))
+        return value
+
+    async def patched(self, name: str, *, is_async: bool = False) -> bool:
+        def is_new() -> bool:
+            return not self._records.has_unreached(self.operations.names)
+
+        is_patched: bool = await self.step(name, is_new, (), {}, None, {}, is_async=is_async)
+        return is_patched
+
+    def _ends_attempt(self, error: Exception, tries: Tries | None) -> bool:
+        """Return true if an error of the code is not stored: the task is retried for it, or pauses."""
+        if self._state.pauses_at_mistakes and is_slip(self._attempt, error):
+            return True
+        return tries is None and verdict(error, self._retry_on)[0]
 
     async def _announce(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Hand the task over if the worker drains. Otherwise record an undo task, or a step that follows a setback."""
@@ -87,9 +109,9 @@ class Workflow:
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes at once.
         if undo is not None:
             record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
-        elif self.operations.has_setback and record is None:
+        elif self._setbacks.is_unmarked and record is None:
             await operation.request(self._store.blame, operation.name)
-        self.operations.has_setback = False
+        self._setbacks.is_unmarked = False
         return record
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
@@ -101,7 +123,7 @@ class Workflow:
         try:
             await run.run(operation.is_async)
         except asyncio.CancelledError:
-            self.operations.cut_off = operation.name
+            operation.is_cut_off = True
             raise
         operation.raised = run.error
         return run
@@ -144,38 +166,53 @@ class Workflow:
             await self._ready(operation, name)
 
     async def timer(self, name: str, end: Any, *, is_async: bool = False) -> Started[None]:
-        async with Operation(self.operations, name, is_async) as operation:
+        async with Operation(self.operations, name, is_async, returns_handle=True) as operation:
             await self._begin_wait(operation, "sleep", end, {})
             return Started(name, self, lambda _: None)
 
     async def signal(
         self, name: str, of: str | None, timeout: Any, wanted: Any, default: Any, *, is_async: bool = False
     ) -> Any:
-        async with Operation(self.operations, name, is_async) as operation:
-            fields = {} if of is None or of == name else source_fields(name, [of], {})
-            record = await self._signalled(operation, timeout, fields)
-            return signal_value(record, wanted) if winner_of(record, [name, of or name]) else default
+        with self._abandoned.noting(name):
+            async with Operation(self.operations, name, is_async) as operation:
+                fields = {} if of is None or of == name else source_fields(name, [of], {})
+                record = await self._signalled(operation, timeout, fields)
+                return signal_value(record, wanted) if winner_of(record, [name, of or name]) else default
 
     async def first(
         self, name: str, sources: Sequence[str | Started[Any]], timeout: Any, types: Named, *, is_async: bool = False
     ) -> First:
-        async with Operation(self.operations, name, is_async) as operation:
-            names = [source.name if isinstance(source, Started) else source for source in sources]
-            record = await self._signalled(operation, timeout, source_fields(name, names, types))
-            if (winner := winner_of(record, names)) is None:
-                return First(None, None)
-            if isinstance(source := sources[names.index(winner)], Started):
-                return First(winner, await source._workflow._result(operation, source))
-            return First(winner, signal_value(record, types.get(winner, Any)))
+        with self._abandoned.noting(name):
+            async with Operation(self.operations, name, is_async) as operation:
+                names = [source.name if isinstance(source, Started) else source for source in sources]
+                fields = source_fields(name, names, types)
+                self._unawaited.difference_update(names)
+                record = await self._signalled(operation, timeout, fields)
+                if (winner := winner_of(record, names)) is None:
+                    return First(None, None)
+                if isinstance(source := sources[names.index(winner)], Started):
+                    return First(winner, await source._workflow._result_of_winner(operation, source))
+                return First(winner, signal_value(record, types.get(winner, Any)))
+
+    async def _result_of_winner(self, operation: Operation, winner: Started[T]) -> T:
+        orders = self._records.orders
+        if winner.name not in orders:
+            await operation.request(self._records.refresh, ())
+        # A replay or a remedy may run the child again, and keep the wait that it has won.
+        if winner.name not in orders or orders[winner.name] > orders.get(operation.name, 0):
+            operation.step = winner.name
+        return await self._result(operation, winner)
 
     async def _signalled(self, operation: Operation, timeout: Any, fields: Named) -> Record:
         await self._begin_wait(operation, "signal", timeout, fields)
         record = await self._ready(operation, operation.name)
-        self.operations.has_setback |= record["state"] == "elapsed"
+        operation.has_setback = record["state"] == "elapsed"
         return record
 
     async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
-        if await self._known(operation, kind) is None:
+        known = await self._known(operation, kind)
+        if known is None or has_other_sources(known, fields):
+            await self._begin_work(operation)
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
@@ -187,11 +224,26 @@ class Workflow:
     async def start(
         self, name: str, child: Call[T], undo: Any, options: Named, *, is_async: bool = False
     ) -> Started[T]:
-        async with Operation(self.operations, name, is_async) as operation:
-            return await self._start(operation, child, undo, options)
+        async with Operation(self.operations, name, is_async, returns_handle=True) as operation:
+            started = await self._start(operation, child, undo, options)
+            self._unawaited.add(name)
+            return started
+
+    async def spawn(self, name: str, call: Call[Any], options: Named, *, is_async: bool = False) -> str:
+        async with Operation(self.operations, name, is_async, has_code=True) as operation:
+            check_options(options, TaskOptions)
+            record = await self._known(operation, "run")
+            if record is None or not has_ended(record):
+                await self._begin_work(operation)
+                self.operations.refuse_after_stop()
+                key = self._attempt.key_of(name)
+                id = await operation.request(self._store.spawn, checked(call, "a child"), key, options)
+                record = await self._change(operation, self._store.save, {"output": dumps(id)})
+            return str(_step_value(record, None, None))
 
     async def result(self, started: Started[T], *, is_async: bool = False) -> T:
         async with Operation(self.operations, started.name, is_async, is_new=False) as operation:
+            self._unawaited.discard(started.name)
             return await self._result(operation, started)
 
     async def map(
@@ -201,7 +253,7 @@ class Workflow:
             children = await operation.request(Children, self._store, name, kind, inputs)
             await self._submit(operation, children, undo, options)
             outcomes = await operation.request(children.outcomes, await self._ready(operation, name))
-            self.operations.has_setback |= any(isinstance(outcome, StepFailed) for outcome in outcomes)
+            operation.has_setback = any(isinstance(outcome, StepFailed) for outcome in outcomes)
             return outcomes
 
     async def _start(self, operation: Operation, child: Call[T], undo: Any, options: Named) -> Started[T]:
@@ -211,23 +263,51 @@ class Workflow:
 
     async def _submit(self, operation: Operation, children: Children, undo: Any, options: Named) -> None:
         known = await self._known(operation, "children")
-        self._records.note(await operation.request(children.submit, known, undo, options))
+        if operation.step is not None and not (known and _is_submitted(known)):
+            await self._begin_work(operation)
+        await operation.change(children.submit, known, undo, options)
 
     async def _result(self, operation: Operation, started: Started[T]) -> T:
         return await operation.request(started._read, await self._ready(operation, started.name))
 
+    async def undone_value(self, default: Any, *, is_async: bool = False) -> Any:
+        read = partial(undone_value, self._attempt, self._store, default)
+        try:
+            return await in_thread(read) if is_async else read()
+        except Suspended as pause:
+            self._end(pause)
+            raise
+
     # ---- the end of the attempt ----
+
+    async def close(self, *, has_failed: bool) -> None:
+        """End the operations that an ``async`` function has left behind."""
+        await self.operations.close(has_failed=has_failed)
+        if self._abandoned and not has_failed and self._state.ending.error is None:
+            try:
+                await in_thread(self._abandoned.withdraw)
+            except (Exception, Suspended) as error:
+                self.operations.abort(error)
+
+    def warn_of_unawaited_children(self) -> None:
+        """Warn of the children that the result of the function cancels, although it has never looked at them."""
+        names, self._unawaited = sorted(self._unawaited.difference(self._records.orders)), set()
+        if names:
+            steps = f"`{names[0]}`" + (f" and {len(names) - 1} more" if names[1:] else "")
+            remedy = "wait for its `result()`, or use `spawn` for a child that outlives its parent"
+            warn(self._attempt, f"the task returns, so the child of {steps} is cancelled unless it has ended; {remedy}")
 
     async def restart(self, args: Sequence[Any], kwargs: Named) -> NoReturn:
         async with Operation(self.operations, "", False, is_new=False) as operation:
             if others := {*self.operations.active, *self.operations.parked} - {operation}:
                 raise Mistake(f"the task restarts during the step `{min(it.name for it in others)}`; await that first")
+            self._abandoned.withdraw()
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), ())
             headers = {**self._attempt.headers, **new.get("headers", {})}
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:
-        """Name the steps whose stored errors end the attempt, and those that have failed beside them."""
+        """Name the steps whose stored errors end the attempt, those that have failed beside them, and the last ones."""
         for name in self._sources_of(error):
             self._store.blame(name)
 
@@ -240,13 +320,13 @@ class Workflow:
     def _sources_of(self, error: BaseException) -> list[str]:
         causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
         names = {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
-        return sorted(names.union(*map(self.operations.failed_beside, names)) & self.operations.names)
+        return sorted(self._setbacks.to_blame(names) & self.operations.names)
 
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
         if self._state.ending.error is None:
             name_task(self._attempt, error)
-            self._state.ending.note(pause_for(self._attempt, error, is_of_step=True) or error)
+            self._state.ending.note(pause_for(self._attempt, error) or error)
         if isinstance(error, Exception) and not isinstance(error, Stopped):
             self.operations.refuse_after_ending()
 
@@ -259,7 +339,14 @@ class Workflow:
         return self._records.find(operation.name, kind)
 
     async def _change(self, operation: Operation, change: Callable[..., Record], *args: Any) -> Record:
-        return self._records.note(await operation.request(change, operation.name, *args))
+        return await operation.change(change, operation.name, *args)
+
+    async def _begin_work(self, operation: Operation) -> None:
+        """Wait until an operation may do something that has no stored outcome."""
+        if operation.step is not None:
+            await operation.pass_gate()
+        if self._abandoned:
+            await operation.request(self._abandoned.withdraw)
 
     async def _ready(self, operation: Operation, name: str) -> Record:
         while not is_ready(self._records[name]):
@@ -267,6 +354,10 @@ class Workflow:
                 self._watcher.start()
             await operation.park(name)
         return self._records[name]
+
+
+def _is_submitted(record: Record) -> bool:
+    return has_ended(record) or record["children"]["submitted"] == record["children"]["total"]
 
 
 def _step_value(record: Record, function: object, raised: Exception | None) -> Any:

@@ -24,9 +24,9 @@ def blocking(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a blocking operation has used the event loop")
 
 
-async def in_thread(function: Callable[..., T], /, *args: Any) -> T:
+def in_thread(function: Callable[..., T], /, *args: Any) -> asyncio.Future[T]:
     # The threads are not those of the loop, which the code of steps may occupy.
-    return await asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
+    return asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
 
 
 async def pass_turns() -> None:
@@ -43,8 +43,23 @@ class Notifier:
 
     def notify(self) -> None:
         for event, loop in self._waiters.copy().items():
+            if loop is asyncio._get_running_loop():
+                event.set()
+                continue
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(event.set)
+
+    async def next(self, timeout: float | None = None) -> None:
+        """Wait for the next notification, or at most ``timeout`` seconds."""
+        event, loop = asyncio.Event(), asyncio.get_running_loop()
+        timer = None if timeout is None else loop.call_later(timeout, event.set)
+        self._waiters[event] = loop
+        try:
+            await event.wait()
+        finally:
+            del self._waiters[event]
+            if timer:
+                timer.cancel()
 
     async def until(self, condition: Callable[[], object]) -> None:
         event = asyncio.Event()

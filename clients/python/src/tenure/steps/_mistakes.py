@@ -23,12 +23,11 @@ if TYPE_CHECKING:
     from ..attempts import Attempt
 
 
-def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Suspended | None:
+def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
     """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
-    is_mistake = isinstance(error, Mistake) if is_of_step else any(_is_slip(attempt, it) for it in members_of(error))
-    if not (is_mistake and state_of(attempt).pauses_at_mistakes) and not _is_chosen(attempt, error):
+    if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_chosen(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
@@ -41,6 +40,11 @@ def pause_for(attempt: Attempt, error: BaseException, *, is_of_step: bool) -> Su
     pause = Suspended(step, f"{message_of(error)}; {remedy}", needs_resume=bool(step))
     pause.__cause__ = error
     return pause
+
+
+def is_slip(attempt: Attempt, error: BaseException) -> bool:
+    """Return true if an error, or a member of its group, is a flaw in the program that no data can cause."""
+    return any(_is_slip(attempt, it) for it in members_of(error))
 
 
 def name_task(attempt: Attempt, ending: BaseException) -> None:

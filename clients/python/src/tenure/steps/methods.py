@@ -50,7 +50,9 @@ class StepRunner:
         return annotation, if there is one.
 
         An error that allows no retry is stored, and raises :class:`tenure.StepFailed` in this attempt and all later
-        attempts. Any other error fails the attempt and cannot be caught, unless the step has its own options.
+        attempts. Any other error fails the attempt and cannot be caught, unless the step has its own options. A
+        programming error, such as a :class:`NameError` or an :class:`ImportError`, pauses a task that has stored a
+        step.
 
         ``undo`` is a compensating call, such as ``refund.with_args(cart)``. It runs if the task ends without a result,
         even if the step had only started. If you pass ``undo``, a type checker accepts keyword arguments for the
@@ -79,9 +81,9 @@ class StepRunner:
     async def step_async(self, name: str, function: Any, /, *args: Any, undo: Any = None, **kwargs: Any) -> Any:  # type: ignore[misc]
         """The ``async`` variant of :meth:`step`. A step function that is not ``async`` runs in a thread.
 
-        Cancelling a step fails the attempt, so catch the failures of concurrent branches inside each branch, or call
-        ``gather`` with ``return_exceptions``. While several steps are running, a thread must have its step's context.
-        ``asyncio.to_thread`` provides that.
+        You can cancel a step in response to the outcome of another step, as a ``TaskGroup`` does. An enclosing
+        ``asyncio.timeout`` that expires fails the attempt, so use ``with_options(timeout=…)`` instead. While several
+        steps are running, a thread must have its step's context. ``asyncio.to_thread`` provides that.
         """
         return await self._workflow().step(name, function, args, kwargs, undo, self._step_options, is_async=True)
 
@@ -100,8 +102,15 @@ class StepMethods(StepRunner):
 
     Each attempt runs the task function from the top, and a finished step returns its stored outcome. Clocks, random
     numbers and side effects therefore belong inside steps. A step's name is 1 to 128 bytes long, and must be unique
-    within the task. Steps of any kind can run concurrently, for example with ``asyncio.gather``, but they cannot be
-    nested.
+    within the task. Steps cannot be nested.
+
+    The ``async`` variants can run concurrently. Every attempt sees them finish in the same order, so you can use
+    ``asyncio.gather``, ``as_completed``, ``wait`` and ``TaskGroup``, and cancel the losers of a race. A cancelled call
+    leaves its child task running. Give ``as_completed`` tasks rather than coroutines if the branches share a semaphore,
+    because it starts coroutines in a random order.
+
+    A task is not suspended while one of its branches is busy outside of steps. If that lasts for 30 seconds, or if an
+    ``asyncio.timeout`` around a wait expires, the task pauses.
 
     A wait raises :class:`tenure.Suspended`, which ends the attempt without using a retry. The same exception is raised
     if this code cannot read a stored value. The task then pauses, and tries again every minute.
@@ -134,10 +143,34 @@ class StepMethods(StepRunner):
         """End the attempt, and start the task over with these arguments. It keeps its id and its idempotency key.
 
         The attempt's effects are committed, the task's steps and undo tasks are discarded, and running child tasks are
-        cancelled. Signals that the task has not consumed are kept. A child task, or any other task that belongs to a
-        job, must restart with the same arguments.
+        cancelled. Signals that the task has not consumed are kept.
         """
         blocking(self._workflow().restart(args, kwargs))
+
+    def patched(self, name: str) -> bool:
+        """Return false if the task had already passed this point before the call was added to the code.
+
+        Use it to change a workflow while tasks are in progress: ``if run.patched("fraud-check"): run.step(…)``. The
+        answer is stored as a step with this name. It is false if earlier attempts have reached any step that this
+        attempt has not reached yet, so use :meth:`patched_async` in a function with concurrent branches.
+        """
+        return blocking(self._workflow().patched(name))
+
+    async def patched_async(self, name: str) -> bool:
+        """The ``async`` variant of :meth:`patched`."""
+        return await self._workflow().patched(name, is_async=True)
+
+    def undone_value(self, default: Any = None) -> Any:
+        """In the undo task of a step, return the value of that step, or the result of its only child task.
+
+        Returns ``default`` if the step did not finish with a value, or if this task does not undo a step. The task
+        pauses if the cluster is older than version 10.
+        """
+        return blocking(self._workflow().undone_value(default))
+
+    async def undone_value_async(self, default: Any = None) -> Any:
+        """The ``async`` variant of :meth:`undone_value`."""
+        return await self._workflow().undone_value(default, is_async=True)
 
     def sleep(self, name: str, duration: float | timedelta) -> None:
         """Sleep for a ``timedelta`` or a number of seconds, up to a year. The first attempt fixes the wake-up time."""
@@ -243,7 +276,10 @@ class StepMethods(StepRunner):
     def start(
         self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]
     ) -> Started[T]:
-        """Submit a child task as :meth:`call` does, but return a handle without waiting."""
+        """Submit a child task as :meth:`call` does, but return a handle without waiting.
+
+        The child is cancelled if this task ends first. For a child that outlives this task, use :meth:`spawn`.
+        """
         return blocking(self._workflow().start(name, child, undo, options))
 
     async def start_async(
@@ -251,6 +287,18 @@ class StepMethods(StepRunner):
     ) -> Started[T]:
         """The ``async`` variant of :meth:`start`."""
         return await self._workflow().start(name, child, undo, options, is_async=True)
+
+    def spawn(self, name: str, call: Call[Any], /, **options: Unpack[TaskOptions]) -> str:
+        """Submit an independent task once, as a step, and return its id.
+
+        That task keeps running however this task ends. Its idempotency key is :meth:`tenure.Attempt.key_of` the step,
+        and the options are the same as for :func:`tenure.task`.
+        """
+        return blocking(self._workflow().spawn(name, call, options))
+
+    async def spawn_async(self, name: str, call: Call[Any], /, **options: Unpack[TaskOptions]) -> str:
+        """The ``async`` variant of :meth:`spawn`."""
+        return await self._workflow().spawn(name, call, options, is_async=True)
 
     def call(self, name: str, child: Call[T], /, *, undo: Call[Any] | None = None, **options: Unpack[TaskOptions]) -> T:
         """Run a call such as ``pack.with_args(item)`` as a child task, wait for it, and return its result.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -34,7 +34,8 @@ class ResumingTask(LocalTask, Host):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        self._store = LocalStore(self._run_child, self.level)
+        self._store = LocalStore(self._run_child, self.level, self.undone)
+        self._spawned = self._store.spawned
         self._restarts = 0
         self._previous: dict[str, Any] | None = None
         self._checkpoint: bytes | None = None
@@ -50,12 +51,16 @@ class ResumingTask(LocalTask, Host):
     def open_steps(self, attempt: Attempt) -> StoppingWorkflow:
         return StoppingWorkflow(attempt, self._store, self._retry_on, has_steps=state_of(attempt).steps.are_stored)
 
+    def pass_time(self, names: Collection[str], seconds: float) -> None:
+        self._store.pass_time(names, seconds)
+
     def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
         return waiting_tasks(attempt)
 
     def _result(self) -> Any:
         for number in range(1, self.attempts + 1):
-            attempt, self._undos = self._next_attempt(number), self._store.round.undos
+            attempt = self._next_attempt(number)
+            self._undos, self._steps = self._store.round.undos, self._store.round.steps
             try:
                 with keeping_trace(), Settling(attempt):
                     output = output_of(attempt, self._enter(attempt))
@@ -76,7 +81,8 @@ class ResumingTask(LocalTask, Host):
         attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint)
         has_steps = bool(self._store.round.steps or self._restarts)
         steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
-        assignment = Assignment(self._function, self._input(), has_steps or self.is_of_step, steps_key)
+        is_in_workflow = has_steps or self.is_of_step
+        assignment = Assignment(self._function, self._input(), is_in_workflow, steps_key, undoes=self._undoes())
         state_of(attempt).assign(self, assignment, has_steps=has_steps)
         attempt.restarts = self._restarts
         return attempt
@@ -104,14 +110,12 @@ class ResumingTask(LocalTask, Host):
             raise Stuck(f"the task pauses: {mistake}") from None
 
     def _restart(self, payload: str, headers: Mapping[str, str]) -> None:
-        if self.level > 1 and payload != self.new["payload_text"]:
-            raise Mistake(f"the child `{self.new['kind']}` must keep its input at a restart")
         self.new = {**self.new, "payload_text": payload, "headers": headers}
         self._restarts, self._checkpoint = self._restarts + 1, None
         self._store.restart()
 
     def _run_child(self, call: Call[Any], new: Mapping[str, Any]) -> Mapping[str, Any]:
-        return replace(self, call=call, new=new, is_of_step=True, level=self.level + 1).status()
+        return replace(self, call=call, new=new, is_of_step=True, undone=None, level=self.level + 1).status()
 
 
 def _check_effects(attempt: Attempt) -> None:

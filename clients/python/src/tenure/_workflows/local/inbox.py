@@ -22,18 +22,25 @@ class Inbox:
 
     def __init__(self) -> None:
         self._taken: set[Signal] = set()
+        #: The signals that cancelled waits have put back, by their ids.
+        self._requeued: dict[str, Signal] = {}
         self._lock = threading.Lock()
 
     def take(self, wait: str, sources: Sequence[str]) -> dict[str, str] | None:
         """Return the fields with which the next signal ends a wait. Without ``sources``, it waits for its own name."""
         with self._lock:
-            left = (it for it in (*QUEUED, *PLAIN.values()) if it.name in (sources or [wait]) and it not in self._taken)
+            signals = (*QUEUED, *self._requeued.values(), *PLAIN.values())
+            left = (it for it in signals if it.name in (sources or [wait]) and it not in self._taken)
             # A wait for its own name also gets a plain signal that another wait has taken.
             signal = next(left, None if sources else PLAIN.get(wait))
             if signal is None:
                 return None
             self._taken.add(signal)
         return {"output": signal.value, **({"winner": signal.name} if sources else {})}
+
+    def requeue(self, name: str, value: bytes, id: str) -> None:
+        with self._lock:
+            self._requeued.setdefault(id, Signal(name, value.decode()))
 
     def restart(self) -> None:
         self._taken.difference_update(PLAIN.values())

@@ -11,7 +11,7 @@ from typing import Any
 
 from ..._attempt.context import CURRENT
 from ...attempts import Attempt
-from ..event_loop import _callbacks
+from ..stacks import callbacks_of
 
 #: A function that returns the value of a coroutine.
 Finish = Callable[[Coroutine[Any, Any, Any]], Any]
@@ -25,6 +25,8 @@ class LocalLoop:
 
     def finish(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         self._loop = self._loop or asyncio.new_event_loop()
+        if self._loop.is_running():  # A child runs in a thread while its parent is busy.
+            return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         if asyncio._get_running_loop() is None:
             return self._loop.run_until_complete(coroutine)
         with ThreadPoolExecutor(1, thread_name_prefix="tenure-test") as thread:
@@ -45,7 +47,7 @@ def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
 def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
     """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have those of the test."""
     for task in asyncio.all_tasks():
-        if any(context.get(CURRENT) is attempt for _, context in _callbacks(getattr(task, "_fut_waiter", None))):
+        if any(context.get(CURRENT) is attempt for _, context in callbacks_of(getattr(task, "_fut_waiter", None))):
             yield task
 
 

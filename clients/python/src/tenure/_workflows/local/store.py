@@ -1,18 +1,21 @@
 """The steps of a task in memory, for tests.
 
 Events happen only while the task waits: first the signals of the test arrive, then children end, and then the clock
-jumps to the next timer.
+jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead.
 """
 
 from __future__ import annotations
 
+import itertools
+import math
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from ..._forms.fields import date_of
+from ..._submission.describe import describe
 from ..._submission.undo import describe_undo
 from ...batch.uploads import describe_member
 from ...errors import Mistake
@@ -35,20 +38,25 @@ class _Round:
     undos: dict[str, Described] = field(default_factory=dict)
     #: The ends of open waits and of backoffs.
     timers: dict[str, float] = field(default_factory=dict)
-    #: The children that have not run, and the statuses of the others.
+    #: The children that have not run.
     unstarted: dict[str, list[Described]] = field(default_factory=dict)
-    children: dict[str, list[Mapping[str, Any]]] = field(default_factory=dict)
-    #: The sleeps and the steps with children that have ended, in that order.
+    #: The steps that have ended, in that order.
     ended: list[str] = field(default_factory=list)
     #: The size of all values in bytes.
     size: int = 0
 
 
 class LocalStore:
-    """The steps of a task at this ``level`` of its tree, with the rules and the limits of a cluster."""
+    """The steps of a task at this ``level`` of its tree, with the rules and the limits of a cluster.
 
-    def __init__(self, run_child: RunChild, level: int) -> None:
+    An undo task gets the step that it has ``undone``.
+    """
+
+    def __init__(self, run_child: RunChild, level: int, undone: Record | None = None) -> None:
         self.round = _Round()
+        #: The independent tasks that it has submitted, by their keys. They run after its end.
+        self.spawned: dict[str, Described] = {}
+        self._undone = undone
         #: The number of failed attempts since the last progress (W2 in ``docs/internals/rules.md``).
         self.failures = 0
         self._run_child = run_child
@@ -90,6 +98,9 @@ class LocalStore:
         with self._lock:
             if name not in self.round.steps:
                 self._begin_wait(name, kind, end)
+            elif (step := self.round.steps[name])["state"] == "pending" and step["of"] and "of" in end:
+                step["of"] = end["of"]
+                self._take_step(name)
             return dict(self.round.steps[name])
 
     def add_children(
@@ -106,7 +117,25 @@ class LocalStore:
             return dict(self.round.steps[name])
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
-        return self.round.children[record["name"]]
+        ends: list[Mapping[str, Any]] = record["ends"]
+        return ends
+
+    def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        with self._lock:
+            self.spawned.setdefault(key, (call, describe(call, (), {**options, "key": key})))
+            return f"t{[*self.spawned].index(key) + 1}"
+
+    def requeue(self, signal: str, value: bytes, id: str) -> None:
+        self._inbox.requeue(signal, value, id)
+
+    def undone_step(self, task: str, name: str) -> Record | None:
+        return self._undone
+
+    def pass_time(self, names: Collection[str], seconds: float) -> None:
+        """Let the events of so many seconds happen, until the task can go on at one of these steps."""
+        end = self._now + seconds
+        if not self.advance(names, end):
+            self._now = end
 
     def _open(self, name: str, kind: str) -> dict[str, Any]:
         steps = self.round.steps
@@ -134,21 +163,27 @@ class LocalStore:
         self.round, self.failures = _Round(), 0
         self._inbox.restart()
 
-    def advance(self, names: Sequence[str]) -> None:
-        """Let events happen until the task can go on at one of these steps."""
+    def advance(self, names: Collection[str], end: float = math.inf) -> bool:
+        """Let events happen until the task can go on at one of these steps. Returns false if ``end`` comes first."""
         timers, unstarted = self.round.timers, self.round.unstarted
-        while not any(is_ready(self.round.steps[name]) for name in names):
-            if any(map(self._take_step, [*timers])) or any(map(self._take_signal, [*timers])):
-                continue
-            if unstarted:
-                self._join(next(iter(unstarted)))
-            else:
-                self._elapse(min(timers, key=timers.__getitem__))
+        while True:
+            with self._lock:
+                if any(is_ready(self.round.steps[name]) for name in names):
+                    return True
+                if any(map(self._take_step, [*timers])) or any(map(self._take_signal, [*timers])):
+                    continue
+                if (children := next(iter(unstarted), None)) is None:
+                    if not timers or timers[name := min(timers, key=timers.__getitem__)] > end:
+                        return False
+                    self._elapse(name)
+                    continue
+            self._join(children)
 
     def _take_step(self, name: str) -> bool:
         """End a wait with the first of its sleeps and children that has ended. Returns true if there is one."""
         sources = self.round.steps[name].get("of", ())
-        winner = next((it for it in self.round.ended if it in sources), None)
+        ended = (it for it in self.round.ended if it in sources) if sources else ()
+        winner = next((it for it in ended if self.round.steps[it]["kind"] in ("sleep", "children")), None)
         if winner is not None:
             self._end(name, "done", winner=winner)
         return winner is not None
@@ -162,11 +197,13 @@ class LocalStore:
         return signal is not None
 
     def _join(self, name: str) -> None:
-        self.round.children[name] = [self._run_child(*child) for child in self.round.unstarted.pop(name)]
-        self._end(name, "done")
+        ends = [self._run_child(*child) for child in self.round.unstarted[name]]
+        with self._lock:
+            del self.round.unstarted[name]
+            self._end(name, "done", ends=ends)
 
     def _elapse(self, name: str) -> None:
-        self._now = self.round.timers.pop(name)
+        self._now = max(self._now, self.round.timers.pop(name))
         if not self.round.steps[name].pop("is_resting", False):
             self._end(name, "elapsed")
 
@@ -175,9 +212,8 @@ class LocalStore:
         check_limit(size, VALUES_MAX, "bytes in the values of all steps")
         self.round.size, self.failures = size, 0
         self.round.timers.pop(name, None)
-        self.round.steps[name].update(fields, state=state)
-        if self.round.steps[name]["kind"] in ("sleep", "children"):
-            self.round.ended.append(name)
+        self.round.ended.append(name)
+        self.round.steps[name].update(fields, state=state, end_order=len(self.round.ended))
 
 
 class EagerStore:
@@ -186,8 +222,12 @@ class EagerStore:
     A name can be used again, because the direct calls of a thread share a store.
     """
 
-    def __init__(self, run_child: RunChild, effects: list[dict[str, Any]]) -> None:
+    def __init__(self, run_child: RunChild, effects: list[dict[str, Any]], undone: Record | None = None) -> None:
         self.undos: dict[str, Described] = {}
+        #: The steps that have ended and have an undo task.
+        self.steps: dict[str, Record] = {}
+        self._undone = undone
+        self._ends, self._ids = itertools.count(1), itertools.count(1)
         self._inbox = Inbox()
         self._run_child = run_child
         self._effects = effects
@@ -204,7 +244,7 @@ class EagerStore:
 
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
         self._effects += outcome.get("effects", ())
-        return _record(name, "run", "failed" if "error" in outcome else "done", **outcome)
+        return self._end(name, "run", "failed" if "error" in outcome else "done", **outcome)
 
     def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
         return _record(name, "run", "pending", tries=tries, last_error=error)
@@ -221,10 +261,10 @@ class EagerStore:
         if kind == "sleep":
             self._spans[name] = seconds
         elif signal := self._inbox.take(name, sources):
-            return _record(name, kind, "done", of=sources, **signal)
+            return self._end(name, kind, "done", of=sources, **signal)
         elif ended := [it for it in sources if it in self._spans and self._spans[it] <= seconds]:
-            return _record(name, kind, "done", of=sources, winner=min(ended, key=self._spans.__getitem__))
-        return _record(name, kind, "elapsed", of=sources)
+            return self._end(name, kind, "done", of=sources, winner=min(ended, key=self._spans.__getitem__))
+        return self._end(name, kind, "elapsed", of=sources)
 
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -233,11 +273,27 @@ class EagerStore:
             self.add_undo(name, undo)
         self._spans[name] = 0.0
         ends = [self._run_child(call, describe_member(call, (), options)) for call in calls]
-        return _record(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
+        return self._end(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
         ends: list[Mapping[str, Any]] = record["ends"]
         return ends
+
+    def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        self._run_child(call, describe(call, (), {**options, "key": key}))
+        return f"t{next(self._ids)}"
+
+    def requeue(self, signal: str, value: bytes, id: str) -> None:
+        self._inbox.requeue(signal, value, id)
+
+    def undone_step(self, task: str, name: str) -> Record | None:
+        return self._undone
+
+    def _end(self, name: str, kind: str, state: str, **fields: Any) -> Record:
+        record = _record(name, kind, state, end_order=next(self._ends), **fields)
+        if name in self.undos:
+            self.steps[name] = record
+        return record
 
 
 def check_limit(count: float, most: float, things: str, *, are_steps: bool = False) -> None:

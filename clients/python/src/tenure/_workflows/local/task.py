@@ -24,6 +24,7 @@ from ...batch.hooks import Failure
 from ...errors import Fatal
 from ...steps.errors import Suspended
 from ...tasks import Call, as_task
+from ..records import Record
 from ..workflow import Workflow
 from .loop import Finish, finish_alone
 from .store import Described, EagerStore
@@ -46,6 +47,8 @@ class LocalTask:
     finish: Finish = finish_alone
     #: True for the child or the undo task of a step.
     is_of_step: bool = False
+    #: The step of an undo task, as far as it has come.
+    undone: Record | None = None
 
     def __post_init__(self) -> None:
         self._fake = FAKES.get(self.new["kind"]) if self.is_of_step else None
@@ -56,20 +59,25 @@ class LocalTask:
         self._retry_on = self._function.retry_on if self._function else None
         self._once_key = self.new.get("once_key") or uuid.uuid4().hex
         self._undos: Mapping[str, Described] = {}
+        self._steps: Mapping[str, Record] = {}
+        self._spawned: Mapping[str, Described] = {}
 
     def run(self) -> Any:
-        """Return the result. After a failure, the undo tasks and the hook run."""
+        """Return the result. After a failure, the undo tasks and the hook run. The spawned tasks run last."""
         try:
-            return self._result()
+            result = self._result()
         except (Stuck, NeedsCluster):
             raise
         except BaseException as error:
-            for call, new in reversed([*self._undos.values()]):
-                self._run_after_failure(call, {"retries": UNDO_RETRIES, **new}, is_undo=True)
+            for name, (call, new) in reversed([*self._undos.items()]):
+                self._run_after_failure(call, {"retries": UNDO_RETRIES, **new}, self._steps.get(name), is_undo=True)
             if (hook := self.new.get("on_failure")) and isinstance(error, Exception):
                 new = {"payload_text": dumps(_failure_of(self.new, error)), **hook}
-                self._run_after_failure(hook.call, new, is_undo=False)
+                self._run_after_failure(hook.call, new, None, is_undo=False)
+            self._run_spawned()
             raise
+        self._run_spawned()
+        return result
 
     def status(self) -> Mapping[str, Any]:
         """Run a child, and return its status."""
@@ -84,10 +92,10 @@ class LocalTask:
 
     def _result(self) -> Any:
         attempt = self._attempt(1)
-        state_of(attempt).assign(NO_HOST, Assignment(self._function, self._input()))
-        store = EagerStore(_run_child, attempt.effects)
+        state_of(attempt).assign(NO_HOST, Assignment(self._function, self._input(), undoes=self._undoes()))
+        store = EagerStore(_run_child, attempt.effects, self.undone)
         state_of(attempt).steps.workflow = Workflow(attempt, store, self._retry_on, has_steps=False)
-        self._undos = store.undos
+        self._undos, self._steps = store.undos, store.steps
         try:
             with Settling(attempt):
                 return self._enter(attempt)
@@ -109,6 +117,9 @@ class LocalTask:
     def _input(self) -> tuple[bytes, Names]:
         return self.new["payload_text"].encode(), names_in(self.new.get("headers", {}), self.new["kind"])
 
+    def _undoes(self) -> Mapping[str, str] | None:
+        return {"task": "t0", "step": self.undone["name"]} if self.undone else None
+
     def _enter(self, attempt: Attempt) -> Any:
         """Call the function from its top."""
         context = copy_context()
@@ -125,9 +136,17 @@ class LocalTask:
         args, kwargs = state_of(attempt).arguments()
         return partial(self._fake or self._function.function, *args, **kwargs)
 
-    def _run_after_failure(self, call: Call[Any], new: Mapping[str, Any], *, is_undo: bool) -> None:
+    def _run_spawned(self) -> None:
+        for call, new in self._spawned.values():
+            status = replace(self, call=call, new=new, is_of_step=True, undone=None).status()
+            if status["state"] != "done":
+                logging.getLogger("tenure").error("the spawned task `%s` has failed: %s", new["kind"], status["output"])
+
+    def _run_after_failure(
+        self, call: Call[Any], new: Mapping[str, Any], undone: Record | None, *, is_undo: bool
+    ) -> None:
         try:
-            replace(self, call=call, new=new, is_of_step=is_undo).run()
+            replace(self, call=call, new=new, is_of_step=is_undo, undone=undone).run()
         except Exception:
             role = "undo task" if is_undo else "hook"
             logging.getLogger("tenure").exception("the %s `%s` has failed", role, new["kind"])
@@ -141,7 +160,7 @@ class SingleStep(Workflow):
         super().__init__(attempt, store, None, has_steps=False)
 
     def _end(self, error: BaseException) -> None:
-        if isinstance(error, Suspended):
+        if isinstance(error, Suspended) and error is not self.operations.cancellation:
             raise _stuck_at(error) from None
 
 

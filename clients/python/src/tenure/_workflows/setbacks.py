@@ -1,0 +1,36 @@
+"""The errors, timeouts and failed children that an attempt has met. A replay repeats those that the attempt blames."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+
+class Setbacks:
+    """The failed steps of an attempt. Times are values of the logical clock of its operations."""
+
+    def __init__(self) -> None:
+        #: The times between which each step with an error was open.
+        self._failures: dict[str, tuple[int, int]] = {}
+        #: The setbacks after which the function has begun no new step.
+        self._last: list[str] = []
+        #: True if no code of a step has begun since a setback. That code is announced, to show that the task went on.
+        self.is_unmarked = False
+
+    def note_failure(self, name: str, began: int, ended: int) -> None:
+        self._failures[name] = began, ended
+
+    def note_seen(self, name: str) -> None:
+        """Note that the function gets an error, a timeout or failed children from this step."""
+        self._last.append(name)
+        self.is_unmarked = True
+
+    def note_new_step(self) -> None:
+        self._last = []
+
+    def to_blame(self, raised: Set[str]) -> set[str]:
+        """Return the steps for a replay to repeat if the function fails with the errors of the ``raised`` steps."""
+        return {*raised, *self._last, *(other for name in raised for other in self._failed_beside(name))}
+
+    def _failed_beside(self, name: str) -> list[str]:
+        began, ended = self._failures.get(name, (0, 0))
+        return [other for other, (start, end) in self._failures.copy().items() if start <= ended and began <= end]

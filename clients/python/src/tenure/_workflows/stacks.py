@@ -1,0 +1,109 @@
+"""The stacks of suspended asyncio tasks, which show whether a branch queues behind a sibling.
+
+A branch that waits for a lock, a queue, an event or a future depends on a sibling if that sibling holds the lock, or
+has the object at hand. Any other such wait is foreign: a semaphore that only other attempts hold, for example.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from collections.abc import Collection, Iterable, Iterator
+from types import FrameType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+
+def without_queued(
+    waiting: Collection[asyncio.Task[Any]], resting: Iterable[asyncio.Task[Any]], joining: Iterable[asyncio.Task[Any]]
+) -> set[asyncio.Task[Any]]:
+    """Return the ``waiting`` tasks that do not queue behind a ``resting`` one, directly or through each other.
+
+    A task that is ``joining`` others usually has all shared objects at hand, so only its locks count.
+    """
+    needs = {task: _needs_of(task) for task in waiting}
+    held = {id(lock) for task in joining for lock in _locks_of(task)}
+    at_hand: dict[int, object] = {}
+    found = [*resting]
+    while found and needs:
+        held.update(id(lock) for task in found for lock in _locks_of(task))
+        if not all(is_entering for is_entering, _ in needs.values()):
+            _collect((it for task in found for it in _variables_of(task)), at_hand)
+        found = [
+            task
+            for task, (is_entering, objects) in needs.items()
+            if any(id(it) in held or (not is_entering and id(it) in at_hand) for it in objects)
+        ]
+        for task in found:
+            del needs[task]
+    return {*needs}
+
+
+def calls_of(task: asyncio.Task[Any]) -> Iterator[tuple[object, FrameType]]:
+    """Yield the coroutines of a task with their frames, from the outermost one."""
+    coroutine: Any = task.get_coro()
+    coroutine = getattr(coroutine, "_coroutine", coroutine)  # The loop of a worker wraps it.
+    while frame := getattr(coroutine, "cr_frame", None):
+        yield coroutine, frame
+        coroutine = coroutine.cr_await
+
+
+def callbacks_of(future: object) -> Any:
+    """Return the callbacks of a future, each with its context."""
+    return getattr(future, "_callbacks", None) or ()
+
+
+def _needs_of(task: asyncio.Task[Any]) -> tuple[bool, list[object]]:
+    """Return true if a task enters an ``async with`` of a lock, and the objects for which it waits."""
+    frames = [frame for _, frame in calls_of(task) if _module_of(frame) in ("asyncio.locks", "asyncio.queues")]
+    objects = [getattr(task, "_fut_waiter", None), *(frame.f_locals.get("self") for frame in frames)]
+    return any(frame.f_code.co_name == "__aenter__" for frame in frames), [it for it in objects if it is not None]
+
+
+def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
+    """Yield the locks and semaphores that a task holds. ``async with`` keeps their ``__aexit__`` on its stack."""
+    for call in calls_of(task):
+        if _module_of(call[1]).startswith("asyncio."):
+            continue
+        values = gc.get_referents(*call)
+        for value, following in zip(values, [*values[1:], None]):
+            # From Python 3.14 on, the method and its owner are two entries.
+            method, owner = (value.__func__, value.__self__) if type(value) is MethodType else (value, following)
+            # `isinstance` would evaluate a lazy object of the application.
+            is_lock = issubclass(type(owner), (asyncio.Lock, asyncio.Semaphore, asyncio.Condition))
+            if is_lock and type(method) is FunctionType and method.__name__ == "__aexit__":
+                yield owner
+
+
+def _variables_of(task: asyncio.Task[Any]) -> Iterator[object]:
+    yield from (callback for callback, _ in callbacks_of(task))
+    for _, frame in calls_of(task):
+        if _module_of(frame).partition(".")[0] not in _OPAQUE:
+            yield from frame.f_locals.values()
+
+
+def _collect(values: Iterable[object], found: dict[int, object]) -> None:
+    """Add these values to ``found``, and the objects near them, such as their attributes."""
+    for _ in range(DEPTH):
+        new = {id(value): value for value in values if id(value) not in found}
+        found.update(new)
+        values = [part for value in new.values() for part in _parts_of(value)]
+
+
+def _parts_of(value: Any) -> Iterable[object]:
+    cls = type(value)
+    if cls is FunctionType:
+        return gc.get_referents(*value.__closure__ or ())
+    if issubclass(cls, (type, ModuleType)) or str(cls.__module__).partition(".")[0] in _OPAQUE:
+        return ()
+    return gc.get_referents(value)
+
+
+def _module_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))
+
+
+#: The number of levels of objects that a task has at hand: a variable, its ``__dict__``, an attribute and its members.
+DEPTH = 4
+
+#: The packages whose objects lead to the event loop, and so to everything.
+_OPAQUE = ("asyncio", "_asyncio", "_contextvars", "tenure")

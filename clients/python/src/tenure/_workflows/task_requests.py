@@ -1,0 +1,48 @@
+"""The requests of an attempt that do not concern its own steps."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from .._forms.fields import encoded
+from .._http import escape, with_query
+from .._submission.describe import describe
+from .._submission.hooks import tell_submitted
+from ..attempts import Attempt
+from ..errors import Lost, Stopped, TenureError
+from ..steps.errors import Suspended
+from ..tasks import Call
+from .records import Record
+
+
+class TaskRequests:
+    """A part of the store in a cluster. A refusal pauses the task, because a failure could undo steps."""
+
+    _attempt: Attempt
+
+    def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
+        new = describe(call, (), {**options, "key": key})
+        id: str = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")["id"]
+        tell_submitted(new, id)
+        return id
+
+    def requeue(self, signal: str, value: bytes, id: str) -> None:
+        path, body = f"/v1/tasks/{self._attempt.task}/signals/{escape(signal)}/queue", encoded(value, "value")
+        self._send("POST", path, {**body, "id": id}, f"the signal `{signal}` of a cancelled wait cannot be requeued")
+
+    def undone_step(self, task: str, name: str) -> Record | None:
+        path = with_query(f"/v1/tasks/{escape(task)}/steps", {"name": name})
+        return next(iter(self._send("GET", path, None, f"the step `{name}` of {task} cannot be read")["steps"]), None)
+
+    def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
+        """Send a request until a node answers, and return the answer."""
+        raise NotImplementedError
+
+    def _send(self, method: str, path: str, body: dict[str, Any] | None, trouble: str) -> Any:
+        try:
+            return self._insist(method, path, body)
+        except (Lost, Stopped):
+            raise Stopped from None
+        except TenureError as error:
+            raise Suspended("", f"{trouble}: {error}") from None
