@@ -126,9 +126,11 @@ async def impatient(is_message_early: bool) -> Any:
 
 
 @tenure.task(retries=0)
-async def busy_beside_wait() -> Any:
-    """Poll, outside of steps, for the end of a sibling's wait."""
+async def busy_beside_wait(case: str, count: int) -> Any:
+    """Poll, outside of steps, for the end of a sibling's wait, once so many tasks run."""
     run, parcels = tenure.current(), []
+    SEEN[case].append(run.task)
+    await until(lambda: len(SEEN[case]) >= count)
 
     async def ship() -> None:
         parcels.append(await run.call_async("pack", pack.with_args(1)))
@@ -229,6 +231,22 @@ def evolving(case: str) -> Any:
     late = is_deployed and asyncio.run(run.patched_async("late"))
     run.call("ship", pack.with_args(2))
     return [early, late]
+
+
+@tenure.task(retries=0)
+def add_up(left: int, total: int = 0) -> int:
+    run = tenure.current()
+    total += run.step("add", int, left)
+    return run.restart(left - 1, total) if left else total
+
+
+@tenure.task(retries=0)
+async def batches() -> list[int]:
+    """Run children that restart with new inputs, and find them again in a later attempt."""
+    run = tenure.current()
+    totals = [await run.call_async("one", add_up.with_args(3)), *await run.map_async("all", add_up, [1, 2])]
+    await wake_again()
+    return totals
 
 
 @tenure.task

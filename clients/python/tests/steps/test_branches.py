@@ -42,7 +42,7 @@ class Anywhere:
         assert self.finish(branches.reminded.with_args("reminded"), answer=1) == 1 and not SEEN["reminded"]
 
     def test_a_wait_ends_beside_a_busy_branch(self) -> None:
-        assert self.finish(branches.busy_beside_wait.with_args()) == [1, 2]
+        assert self.finish(branches.busy_beside_wait.with_args("alone", 1)) == [1, 2]
 
     def test_a_branch_that_queues_behind_a_sibling_does_not_delay_a_suspension(self) -> None:
         with mock.patch("tenure._workflows.watcher.BUSY_MAX", 0):
@@ -53,6 +53,10 @@ class Anywhere:
         assert self.finish(branches.evolving.with_args("evolving")) == [False, True]
         assert self.finish(branches.evolving.with_args("evolving")) == [True, True]
 
+    def test_a_child_can_restart_with_a_new_input(self) -> None:
+        with mock.patch("tenure._workflows.children.logging") as logging:
+            assert self.finish(branches.batches.with_args()) == [6, 1, 3] and not logging.mock_calls
+
     def test_a_result_warns_of_a_child_that_nothing_has_awaited(self) -> None:
         with self.assertLogs("tenure", "WARNING") as logs:
             for way in ("raced", "forgotten"):
@@ -60,6 +64,7 @@ class Anywhere:
         assert sum("`audit` is cancelled" in line and "`spawn`" in line for line in logs.output) == 1
 
 
+SLOTS = 4
 UNDONE = ["unfinished", "unfinished", [2, 4], {"cents": (1, 2)}]
 
 
@@ -109,7 +114,7 @@ class WithCluster(Anywhere, cases.Base):
     @classmethod
     def connect(cls, stack: ExitStack) -> tenure.Client:
         SEEN.clear()
-        return stack.enter_context(tenure.testing.cluster(branches, flows.pack, slots=4))
+        return stack.enter_context(tenure.testing.cluster(branches, flows.pack, events.limited_wait, slots=SLOTS))
 
     def finish(self, call: tenure.Call[Any], **signals: Any) -> Any:
         task = self.client.submit(call)
@@ -149,6 +154,16 @@ class WithCluster(Anywhere, cases.Base):
         for task in tasks:
             task.signal("answer", 1)
             assert task.result(60) == 1
+
+    def test_busy_tasks_lend_their_slots_to_their_children(self) -> None:
+        tasks = [self.client.submit(branches.busy_beside_wait, "full", SLOTS) for _ in range(SLOTS)]
+        assert [(task.result(60), task.status()["attempts"]) for task in tasks] == [([1, 2], 1)] * SLOTS
+
+    def test_a_busy_task_pauses_before_its_time_limit(self) -> None:
+        task = self.client.submit(events.limited_wait, 3600, timeout=10)
+        status = self.until(lambda: it if (it := task.status())["is_final"] or it.get("pause") else None)
+        assert "cannot sleep" in status["pause"]["why"], status
+        task.cancel()
 
     def test_one_replay_repeats_all_failures_on_which_nothing_was_built(self) -> None:
         for case, are_children in (("steps", False), ("children", True)):

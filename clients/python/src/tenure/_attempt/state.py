@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -36,6 +37,8 @@ class Assignment(NamedTuple):
     undoes_step: bool = False
     #: The ``task`` and the name of that ``step``. A cluster before version 10 does not tell them.
     undoes: Mapping[str, str] | None = None
+    #: The end of the attempt's time limit, as a value of ``now()``.
+    deadline: float = math.inf
 
 
 class State:

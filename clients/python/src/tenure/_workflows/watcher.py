@@ -8,10 +8,11 @@ worker for as long as the wait lasts.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import Context
 
 from .._base.clock import now
+from ..attempts import Wait
 from ..steps._coroutines import TURNS, in_thread, pass_turns
 from ..steps.errors import Suspended
 from .abandoned import AbandonedWaits
@@ -62,29 +63,44 @@ class Watcher:
 
     async def _suspend_at_rest(self) -> None:
         """Suspend the attempt or pause the task, unless one of the operations changes first."""
-        changes, since = self._all.changes, now()
+        changes = self._all.changes
+        # The pause must come before the time limit, which would fail the attempt and name no cause.
+        limit = min(BUSY_MAX, max(self._all.state.assignment.deadline - now(), 0) / 2)
         if self._abandoned:
             await in_thread(self._abandoned.withdraw)
-        # Work that ends just before one look has reached its next operation by the second.
-        while (is_busy := await self._is_busy() or await self._is_busy()) and now() < since + BUSY_MAX:
-            if self._all.changes != changes:
-                return
-            # Most work and most children are short, so the first looks and reads follow each other quickly.
-            interval = min(max(now() - since, LOOK_INTERVAL), READ_INTERVAL)
-            if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
-                await self._wake_ready()
-            else:
-                await self._all.changed.next(interval / 2)
+        is_busy = await self._stays_busy(changes, limit)
         if self._all.changes != changes:
             return
         if not self._all.is_closed or self._all.state.steps.root in self._all.tasks():
-            self._suspend(is_busy)
+            self._suspend(limit if is_busy else None)
         self._all.wake(*self._all.parked)
 
-    def _suspend(self, is_busy: bool) -> None:
-        ending, root = self._all.suspension(), self._all.state.steps.root
+    async def _stays_busy(self, changes: int, seconds: float) -> bool:
+        """Return true if the function is busy for so long, or until the operations have had other ``changes``."""
+        since, is_lent = now(), False
+        with ExitStack() as stack:
+            # Work that ends just before one look has reached its next operation by the second.
+            while await self._is_busy() or await self._is_busy():
+                if self._all.changes != changes or now() >= since + seconds:
+                    return True
+                if not is_lent and now() >= since + LEND_DELAY:
+                    stack.enter_context(Wait(attempt=self._attempt))  # The awaited children may need the slot.
+                    is_lent = True
+                await self._linger(now() - since)
+        return False
+
+    async def _linger(self, elapsed: float) -> None:
+        # Most work and most children are short, so the first looks and reads follow each other quickly.
+        interval = min(max(elapsed, LOOK_INTERVAL), READ_INTERVAL)
+        if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
+            await self._wake_ready()
+        else:
+            await self._all.changed.next(interval / 2)
+
+    def _suspend(self, busy_for: float | None) -> None:
+        ending, root, is_busy = self._all.suspension(), self._all.state.steps.root, busy_for is not None
         if is_busy:
-            why = f"a timeout or other work outside of steps has gone on for {BUSY_MAX:g} s beside the wait"
+            why = f"a timeout or other work outside of steps has gone on for {busy_for:.2g} s beside the wait"
             ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {RIGHT_WAYS}")
         self._all.state.ending.note(ending)
         if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._all.tasks():
@@ -103,3 +119,6 @@ READ_INTERVAL_MIN = 0.2
 #: The time in seconds for which work outside of steps delays a suspension, and the least time between two looks at it.
 BUSY_MAX = 30.0
 LOOK_INTERVAL = 0.02
+
+#: The time in seconds after which an attempt that such work keeps awake lends its slot.
+LEND_DELAY = 0.2

@@ -109,8 +109,8 @@ class StepMethods(StepRunner):
     leaves its child task running. Give ``as_completed`` tasks rather than coroutines if the branches share a semaphore,
     because it starts coroutines in a random order.
 
-    A task is not suspended while one of its branches is busy outside of steps. If that lasts for 30 seconds, or if an
-    ``asyncio.timeout`` around a wait expires, the task pauses.
+    A task is not suspended while one of its branches is busy outside of steps. The task pauses if that lasts for 30
+    seconds or half of the attempt's remaining time limit, or if an ``asyncio.timeout`` around a wait expires.
 
     A wait raises :class:`tenure.Suspended`, which ends the attempt without using a retry. The same exception is raised
     if this code cannot read a stored value. The task then pauses, and tries again every minute.
