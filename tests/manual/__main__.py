@@ -38,7 +38,7 @@ def is_right(binary: Path, page: Path) -> bool:
     return code == 0
 
 
-if len(sys.argv) < 2:
+if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
     sys.exit(__doc__)
 binary, *pages = (Path(argument).resolve() for argument in sys.argv[1:])
 results = [is_right(binary, page) for page in pages or [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]]
