@@ -17,8 +17,6 @@ def cart(items: list[str]) -> list[str]:
 if __name__ == "__main__":
     with testing.cluster(cart) as client:
         for item in ("tea", "tea", "cups"):
-            # The key returns the task that exists.
-            task = client.submit(cart, [], key="cart-7")
-            task.send("item", item)
+            task = client.signal_with_start(cart.with_args([]), "item", item, key="cart-7")
         task.send("checkout")
         assert task.result(TIMEOUT) == ["tea", "tea", "cups"]
