@@ -152,7 +152,7 @@ class Networks(unittest.TestCase):
     def test_a_claim_keeps_its_place_if_its_node_falls_silent(self) -> None:
         first = self.serve(lambda call: call.as_node(state="waiting") if call.command == "POST" else None)
         second = self.serve(lambda call: call.as_node(state="held", fence=9 if call.command == "GET" else 10))
-        with mock.patch("tenure._claims.TURN", 0.1):
+        with mock.patch("tenure.coordination.claims.TURN", 0.1):
             assert self.client(first, second, timeout=3).lock("a", wait=60).fence == 9
 
     def test_a_first_wait_for_a_result_outlasts_a_login_page(self) -> None:

@@ -1,4 +1,7 @@
-"""Calls that mypy must accept or refuse. It reports each ``ignore`` that hides no error. This file does not run."""
+"""Calls that mypy and pyright must accept or refuse. mypy reports each ``ignore`` that hides no error.
+
+This file does not run.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +26,33 @@ async def fetch(page: int) -> str:
     return ""
 
 
+@tenure.task
+def label(number: int, *, text: str) -> int:
+    return number
+
+
+async def without_a_client() -> None:
+    assert_type(label.delay(1, text="x").result(), int)
+    assert_type(fetch.delay(1), tenure.Task[str])
+    assert_type(await (await fetch.delay_async(1)).result_async(5), str)
+    assert_type(label.with_args(1, text="x").submit(retries=3), tenure.Task[int])
+    assert_type(fetch.delay(1).status().progress, tenure.Progress | None)
+    label.delay(1)  # type: ignore
+    fetch.with_args(1).submit(retries="3")  # type: ignore
+    schedules = tenure.ScheduleSet("shop")
+    schedules.add("nightly", fetch.with_args(1), cron="0 2 * * *")
+    schedules.add("nightly", fetch, cron="0 2 * * *")  # type: ignore
+
+
+async def with_primitives(client: tenure.AsyncClient) -> None:
+    async with client.session() as session, client.group("a").join("b", session=session) as member:
+        assert_type(member, tenure.AsyncMembership)
+        assert_type(await member.run(fetch(1)), str)
+        assert_type(await client.once("a").run(lambda: fetch(1)), str)
+        assert_type((await client.queue("a").pop()).text, str)
+        await client.kv.txn(when=[tenure.txn.held(member)], then=[tenure.txn.put("a", "b", session=session)])
+
+
 def with_a_client(client: tenure.Client) -> None:
     assert_type(client.submit(resize, "a.png").result(), bytes)
     assert_type(client.submit(resize, "a.png", 2, priority=1).result(), bytes)
@@ -43,7 +73,13 @@ def with_a_client(client: tenure.Client) -> None:
     client.submit(resize)  # type: ignore
     client.submit(resize, "a.png", width="5")  # type: ignore
     client.submit(resize, "a.png", prority=1)  # type: ignore
+    assert_type(client.submit(label, 1, text="x", retries=3), tenure.Task[int])
+    assert_type(client.submit(resize, "a.png", width=5, key="a", timeout=1.5), tenure.Task[bytes])
+    assert_type(client.submit(fetch, page=1, after="t1"), tenure.Task[str])
+    client.submit(label, 1, text="x", retries="3")  # type: ignore
     client.schedule("nightly", resize, "a.png", cron="0 2 * * *")
+    client.schedule("nightly", label, 1, text="x", every=60, retries=1)
+    client.schedule("nightly", fetch, page=1, every=60)
     client.schedule("nightly", resize, 1, cron="0 2 * * *")  # type: ignore
     client.map(fetch, ["1"])  # type: ignore
     resize.with_args(1)  # type: ignore
@@ -75,6 +111,7 @@ async def in_async_code(client: tenure.AsyncClient) -> None:
     assert_type(await (await client.submit(fetch, 1, priority=1)), str)
     assert_type(await client.task("t1", of=fetch), str)
     assert_type(await client.result("t1", of=resize), bytes)
+    assert_type(await client.submit(label, 1, text="x", retries=3), tenure.Task[int])
     await client.submit(fetch, "1")  # type: ignore
     assert_type(await client.job("a").wait(), tenure.JobStatus)
     await client.job("a").add(fetch, ["1"])  # type: ignore

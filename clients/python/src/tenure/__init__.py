@@ -1,8 +1,11 @@
 """Client and workers for Tenure, a fault-tolerant coordination service and task queue."""
 
+from . import txn
 from ._attempt.steps import Steps as _Steps
 from ._calls.retries import FOREVER, Retry
+from ._calls.status import Progress, TaskState, TaskStatus
 from ._forms.values import register_type
+from ._processes.hooks import on_process_stop
 from ._submission.hooks import Submission, around_attempt, on_abort, on_submit, on_submitted
 from ._workflows.local.task import SingleStep as _SingleStep
 from .actors import Actor, ActorKind, ActorRow, Actors, ActorView, DeadLetter, Singleton
@@ -13,6 +16,17 @@ from .batch.hooks import Failure, Hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, JobTask
 from .client import Client, Counter
+from .coordination.barriers import AsyncBarrier, AsyncPass, Barrier, Pass
+from .coordination.counters import AsyncCounter
+from .coordination.elections import AsyncElection, AsyncLeadership, Election, Leadership
+from .coordination.groups import AsyncGroup, AsyncMembership, Group, GroupChange, Membership
+from .coordination.guards import AsyncGuard, AsyncSession
+from .coordination.once import AsyncOnce, Once
+from .coordination.primitive import Holder
+from .coordination.queues import AsyncQueue, AsyncQueueItem, Queue, QueueItem
+from .coordination.semaphores import AsyncSemaphore, Semaphore
+from .defaults import default_async_client as _default_async_client
+from .defaults import default_client, set_default_client, using_client
 from .errors import (
     ActorFailed,
     Conflict,
@@ -27,17 +41,32 @@ from .errors import (
     Unavailable,
 )
 from .executor import Executor
-from .kv import Change, Kv, Value
+from .kv import AsyncKv, Change, Kv, TxnResult, Value
+from .schedule_sets import Deployment, ScheduleSet
 from .schedules import Schedule, Schedules
 from .sessions import Guard, Session
-from .shards import Shard, ShardHolder, ShardMembership, Shards, ShardSetRow
+from .shards import (
+    AsyncShard,
+    AsyncShardMembership,
+    AsyncShards,
+    Shard,
+    ShardHolder,
+    ShardMembership,
+    Shards,
+    ShardSetRow,
+)
 from .steps.errors import ChildFailed, StepAborted, StepFailed, Suspended
 from .steps.methods import StepRunner
 from .steps.races import First, Started
 from .steps.views import Step, StepChildren
 from .submitted import Task
 from .tasks import Call, TaskFunction, on_process_start, task
+from .tasks import DefaultClients as _DefaultClients
 from .worker import Worker
+
+__version__ = "0.9.0"
+
+_DefaultClients.blocking, _DefaultClients.for_async = default_client, _default_async_client
 
 # A function that is called directly has no worker to give it steps, and their engine lies above attempts.
 _Steps.single = _SingleStep
@@ -50,8 +79,26 @@ __all__ = [
     "ActorRow",
     "ActorView",
     "Actors",
+    "AsyncBarrier",
     "AsyncClient",
+    "AsyncCounter",
+    "AsyncElection",
+    "AsyncGroup",
+    "AsyncGuard",
+    "AsyncKv",
+    "AsyncLeadership",
+    "AsyncMembership",
+    "AsyncOnce",
+    "AsyncPass",
+    "AsyncQueue",
+    "AsyncQueueItem",
+    "AsyncSemaphore",
+    "AsyncSession",
+    "AsyncShard",
+    "AsyncShardMembership",
+    "AsyncShards",
     "Attempt",
+    "Barrier",
     "Call",
     "Change",
     "ChildFailed",
@@ -59,26 +106,40 @@ __all__ = [
     "Conflict",
     "Counter",
     "DeadLetter",
+    "Deployment",
+    "Election",
     "Executor",
     "Failure",
     "Fatal",
     "First",
+    "Group",
+    "GroupChange",
     "Guard",
     "Held",
     "History",
     "HistoryGap",
+    "Holder",
     "Hook",
     "Invalid",
     "Job",
     "JobStatus",
     "JobTask",
     "Kv",
+    "Leadership",
     "Lost",
+    "Membership",
     "NotFound",
+    "Once",
+    "Pass",
     "PastTask",
+    "Progress",
+    "Queue",
+    "QueueItem",
     "Retry",
     "Schedule",
+    "ScheduleSet",
     "Schedules",
+    "Semaphore",
     "Session",
     "Shard",
     "ShardHolder",
@@ -98,16 +159,24 @@ __all__ = [
     "Task",
     "TaskFailed",
     "TaskFunction",
+    "TaskState",
+    "TaskStatus",
     "TenureError",
+    "TxnResult",
     "Unavailable",
     "Value",
     "Worker",
     "around_attempt",
     "current",
+    "default_client",
     "on_abort",
     "on_process_start",
+    "on_process_stop",
     "on_submit",
     "on_submitted",
     "register_type",
+    "set_default_client",
     "task",
+    "txn",
+    "using_client",
 ]

@@ -1,22 +1,20 @@
-"""Tasks, jobs, schedules and durable actors for ``async`` code."""
+"""The client for ``async`` code."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from concurrent.futures import ThreadPoolExecutor
-from contextvars import copy_context
 from datetime import datetime, timedelta
-from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._calls.changes import Changes
 from ._calls.options import SubmitOptions, TaskOptions
 from ._calls.signatures import takes
-from ._fork import PerProcess
+from ._calls.status import TaskStatus
 from ._forms.resources import Resources
 from ._http.polling import Steps, ready_in
+from ._http.threads import Acquisition, Pool, acquisition
 from ._submission.foreign import ForeignTask
+from ._submission.overloads import SubmitAsync, typed_as
 from .actors import Actor, ActorView
 from .attempts import Wait
 from .batch.async_jobs import AsyncJob
@@ -24,33 +22,46 @@ from .batch.history import History, HistoryFilter
 from .batch.outputs import pieces
 from .batch.views import JobStatus
 from .client import Client
+from .coordination.barriers import AsyncBarrier
+from .coordination.counters import AsyncCounter
+from .coordination.elections import AsyncElection, AsyncLeadership
+from .coordination.groups import AsyncGroup
+from .coordination.guards import AsyncGuard, AsyncSession, claiming
+from .coordination.once import AsyncOnce
+from .coordination.queues import AsyncQueue
+from .coordination.semaphores import AsyncSemaphore
+from .kv import AsyncKv
 from .schedules import Schedule, ScheduleOptions
+from .sessions import Session
+from .shards import AsyncShards
 from .steps.views import Step
 from .submitted import _ABSENT, Task
 from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
+    from typing_extensions import Concatenate, Self, TypeVarTuple, Unpack
 
-    P = ParamSpec("P")
     Ts = TypeVarTuple("Ts")
+A = TypeVar("A")
 T = TypeVar("T")
 
 
 class AsyncClient:
-    """An asynchronous client for tasks, jobs, schedules and actors.
+    """An asynchronous client for a Tenure cluster.
 
     It provides the methods of :class:`tenure.Client` as coroutines that do not block the event loop. To get the result
-    of a :class:`tenure.Task`, ``await`` the task.
+    of a :class:`tenure.Task`, ``await`` the task. Its blocking methods warn if they are called in an event loop.
     """
 
     def __init__(self, client: Client | None = None) -> None:
         self._client = client or Client()
         self._own_client = client is None
-        self._pool = PerProcess(lambda: ThreadPoolExecutor(8, thread_name_prefix="tenure-client"))
+        self._pool = Pool(REQUESTS, "tenure-client")
+        self._call = self._pool.call
         # A call keeps its thread until the reply, and must not hold up the other requests.
-        self._actor_pool = PerProcess(lambda: ThreadPoolExecutor(ACTOR_REQUESTS, thread_name_prefix="tenure-actors"))
-        self._wait_pool = PerProcess(lambda: ThreadPoolExecutor(WAITS, thread_name_prefix="tenure-waits"))
+        self._actor_pool = Pool(ACTOR_REQUESTS, "tenure-actors")
+        self._wait_pool = Pool(WAITS, "tenure-waits")
+        self.kv = AsyncKv(self._client.kv, self._pool)
 
     @property
     def schedules(self) -> AsyncSchedules:
@@ -65,49 +76,20 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Close the underlying client, unless the caller supplied it."""
+        """Close the underlying client, unless the caller supplied it.
+
+        Like a :class:`tenure.Client`, this client still works afterwards, as in an application's next lifespan.
+        """
         if self._own_client:
             await self._call(self._client.close)
-        self._pool.get().shutdown(wait=False)
-        self._actor_pool.get().shutdown(wait=False)
-        self._wait_pool.get().shutdown(wait=False)
+        for pool in (self._pool, self._actor_pool, self._wait_pool):
+            pool.close()
 
-    @overload
-    async def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
-
-    @overload
-    async def submit(self, kind: Call[T], **options: Unpack[SubmitOptions]) -> Task[T]: ...
-
-    @overload
-    async def submit(
-        self,
-        kind: Callable[[Unpack[Ts]], Coroutine[Any, Any, T]],
-        /,
-        *args: Unpack[Ts],
-        **options: Unpack[SubmitOptions],
-    ) -> Task[T]: ...
-
-    @overload
-    async def submit(
-        self, kind: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
-    ) -> Task[T]: ...
-
-    @overload
-    async def submit(
-        self,
-        kind: Callable[[Unpack[Ts]], T],
-        /,
-        *args: Unpack[Ts],
-        **options: Unpack[SubmitOptions],
-    ) -> Task[T]: ...
-
-    @overload
-    async def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
-
-    @takes("kind", options=SubmitOptions)  # type: ignore[misc]
+    @typed_as(SubmitAsync)
+    @takes("kind", options=SubmitOptions)
     async def submit(self, *args: Any, **named: Any) -> Task[Any]:
         """Submit a task, as :meth:`tenure.Client.submit` does."""
-        return await self._call(self._client.submit, *args, **named)
+        return _for_async(await self._call(self._client.submit, *args, **named))
 
     @overload
     async def signal_with_start(
@@ -161,7 +143,8 @@ class AsyncClient:
         self, kind: Any, name: str, value: Any = None, *, key: str, id: str | None = None, **options: Any
     ) -> Task[Any]:
         """Send a signal to the task with this key or start one, as :meth:`tenure.Client.signal_with_start` does."""
-        return await self._call(lambda: self._client.signal_with_start(kind, name, value, key=key, id=id, **options))
+        task = await self._call(lambda: self._client.signal_with_start(kind, name, value, key=key, id=id, **options))
+        return _for_async(task)
 
     @overload
     def task(self, id: str, *, of: Callable[..., Coroutine[Any, Any, T]]) -> Task[T]: ...
@@ -174,7 +157,7 @@ class AsyncClient:
 
     def task(self, id: str, *, of: Callable[..., Any] | ForeignTask | None = None) -> Task[Any]:
         """Return a handle for a task that exists, as :meth:`tenure.Client.task` does."""
-        return self._client.task(id, of=of)
+        return _for_async(self._client.task(id, of=of))
 
     @overload
     async def result(
@@ -194,21 +177,22 @@ class AsyncClient:
         task = self.task(id, of=of)
         return await task if timeout is None else task._result_of(await self._end(task, timeout))
 
-    async def status(self, task: Task | str) -> Any:
+    async def status(self, task: Task | str) -> TaskStatus:
         """Return the state of a task and its history."""
         return await self._call(self._task(task).status)
 
-    async def find_task(self, key: str) -> Any | None:
+    async def find_task(self, key: str) -> TaskStatus | None:
         """Return the status of the task with this key, as :meth:`tenure.Client.find_task` does."""
         return await self._call(self._client.find_task, key)
 
     async def find_work(self, key: str) -> Task | None:
         """Return a handle for the newest task with this key, as :meth:`tenure.Client.find_work` does."""
-        return await self._call(self._client.find_work, key)
+        task = await self._call(self._client.find_work, key)
+        return task and _for_async(task)
 
     async def task_by_key(self, key: str) -> Task:
         """Return a handle for the task with this key, as :meth:`tenure.Client.task_by_key` does."""
-        return await self._call(self._client.task_by_key, key)
+        return _for_async(await self._call(self._client.task_by_key, key))
 
     async def signal(self, task: Task | str, name: str, value: Any) -> None:
         """Send a signal to a task, as :meth:`tenure.Task.signal` does."""
@@ -256,7 +240,8 @@ class AsyncClient:
     ) -> Task:
         """Run a dead task again, as :meth:`tenure.Task.replay` does."""
         replay = self._task(task).replay
-        return await self._call(replay, from_step=from_step, keep_steps=keep_steps, resources=resources, **changes)
+        new = await self._call(replay, from_step=from_step, keep_steps=keep_steps, resources=resources, **changes)
+        return _for_async(new)
 
     async def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
         """Search the history of finished tasks, as :meth:`tenure.Client.history` does."""
@@ -280,6 +265,14 @@ class AsyncClient:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
+    @overload
+    async def schedule(
+        self, name: str, kind: Callable[Concatenate[A, ...], object], first: A, /, *args: Any, **named: Any
+    ) -> Schedule: ...
+
+    @overload
+    async def schedule(self, name: str, kind: Callable[..., object], /, **named: Any) -> Schedule: ...
+
     @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
     async def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
@@ -292,6 +285,70 @@ class AsyncClient:
     async def jobs(self) -> tuple[JobStatus, ...]:
         """Return all jobs, sorted by name."""
         return await self._call(lambda: tuple(self._client.jobs()))
+
+    def session(self, ttl: float = 6.0, label: str = "python") -> Acquisition[AsyncSession]:
+        """Open a session, as :meth:`tenure.Client.session` does."""
+        return acquisition(lambda: self._client.session(ttl, label), Session.close, AsyncSession)
+
+    def lock(
+        self,
+        name: str,
+        *,
+        wait: float | None = 0.0,
+        shared: bool = False,
+        ttl: float = 6.0,
+        session: AsyncSession | None = None,
+    ) -> Acquisition[AsyncGuard]:
+        """Acquire a lock, as :meth:`tenure.Client.lock` does. Cancelling the wait withdraws the claim."""
+        return claiming(AsyncGuard, self._client.lock, name, wait=wait, shared=shared, ttl=ttl, session=session)
+
+    def election(self, name: str) -> AsyncElection:
+        """Return the election with this name."""
+        return AsyncElection(self._client.election(name), self._pool)
+
+    def elect(
+        self,
+        name: str,
+        value: str = "",
+        *,
+        wait: float | None = 0.0,
+        ttl: float = 6.0,
+        session: AsyncSession | None = None,
+    ) -> Acquisition[AsyncLeadership]:
+        """Become the leader of an election, as :meth:`tenure.Client.elect` does."""
+        return self.election(name).campaign(value, wait=wait, ttl=ttl, session=session)
+
+    async def leader(self, name: str) -> str | None:
+        """Return the value that an election's leader has published, or ``None`` if there is no leader."""
+        return await self._call(self._client.leader, name)
+
+    def group(self, name: str) -> AsyncGroup:
+        """Return the group with this name."""
+        return AsyncGroup(self._client.group(name), self._pool)
+
+    def semaphore(self, name: str, limit: int) -> AsyncSemaphore:
+        """Return a semaphore with ``limit`` permits."""
+        return AsyncSemaphore(self._client.semaphore(name, limit))
+
+    def barrier(self, name: str, parties: int) -> AsyncBarrier:
+        """Return a barrier that opens when this number of parties are waiting."""
+        return AsyncBarrier(self._client.barrier(name, parties))
+
+    def queue(self, name: str) -> AsyncQueue:
+        """Return the queue with this name."""
+        return AsyncQueue(self._client.queue(name), self._pool)
+
+    def once(self, name: str) -> AsyncOnce:
+        """Return the one-time work with this name."""
+        return AsyncOnce(self._client.once(name), self._pool)
+
+    def counter(self, name: str) -> AsyncCounter:
+        """Return a counter."""
+        return AsyncCounter(self._client.counter(name), self._pool)
+
+    def shards(self, name: str, count: int) -> AsyncShards:
+        """Return the set of shards with this name, as :meth:`tenure.Client.shards` does."""
+        return AsyncShards(self._client.shards(name, count), self._pool)
 
     def actor(self, kind: str, key: str) -> AsyncActor:
         """Return the durable actor with this actor type and key."""
@@ -311,11 +368,6 @@ class AsyncClient:
 
     def _ready(self, steps: Steps[T]) -> AsyncIterator[T]:
         return ready_in(self._wait_pool.get(), steps)
-
-    async def _call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        call = partial(function, *args, **kwargs)
-        # The threads are not those of the loop, which other code may need meanwhile.
-        return await asyncio.get_running_loop().run_in_executor(self._pool.get(), copy_context().run, call)
 
 
 class AsyncSchedules:
@@ -339,7 +391,7 @@ class AsyncSchedules:
 
     async def run(self, name: str) -> Task:
         """Submit the schedule's task immediately."""
-        return await self._call(self._schedules.run, name)
+        return _for_async(await self._call(self._schedules.run, name))
 
     async def pause(self, name: str) -> Schedule:
         """Pause a schedule until it is resumed."""
@@ -360,9 +412,9 @@ class AsyncActor:
     If you cancel a coroutine, its message may still take effect.
     """
 
-    def __init__(self, actor: Actor, pool: PerProcess[ThreadPoolExecutor]) -> None:
+    def __init__(self, actor: Actor, pool: Pool) -> None:
         self._actor = actor
-        self._pool = pool
+        self._run = pool.call
         self.kind = actor.kind
         self.key = actor.key
 
@@ -400,9 +452,14 @@ class AsyncActor:
         """Remove the state, the timers and the waiting messages. Returns false if there were none."""
         return await self._run(self._actor.remove)
 
-    async def _run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        return await asyncio.wrap_future(self._pool.get().submit(function, *args, **kwargs))
 
+def _for_async(task: Task[T]) -> Task[T]:
+    task._is_for_async = True
+    return task
+
+
+#: The number of short requests that one client has in flight.
+REQUESTS = 8
 
 #: The number of requests to actors that one client has in flight. The timeout of a further one begins with its turn.
 ACTOR_REQUESTS = 64

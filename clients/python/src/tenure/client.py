@@ -1,10 +1,7 @@
-"""The client of a cluster: tasks, jobs, keys, locks, elections, sessions, counters, shards and actors."""
+"""The client of a cluster: tasks, jobs, schedules, keys, coordination primitives and actors."""
 
 from __future__ import annotations
 
-import os
-import socket
-import uuid
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 from urllib.parse import quote, urlencode
@@ -12,34 +9,43 @@ from urllib.parse import quote, urlencode
 from ._base.tokens import Hidden
 from ._calls.options import YIELDING, YIELDING_IN_SCHEDULES, SubmitOptions, TaskOptions
 from ._calls.signatures import takes
-from ._claims import acquire
+from ._calls.status import TaskStatus
 from ._ends import Ends
-from ._forms.fields import check_options, decoded, record
+from ._forms.fields import check_options, record
 from ._forms.resources import Resources
 from ._futures import Futures, shared_options
-from ._http import Transport, escape
+from ._http import Transport
 from ._http.find import find
 from ._submission.describe import call_of, describe, describe_hook, pop_first, pop_options
 from ._submission.foreign import ForeignTask, adapt
 from ._submission.once_keys import submit_once
+from ._submission.overloads import Submit, typed_as
 from ._submission.signals import describe_signal, signal_or_start
 from .actors import Actor, Actors
 from .batch.history import History, HistoryFilter, newest_with_key, search
 from .batch.hooks import pop_hook
 from .batch.jobs import Job
 from .batch.views import JobStatus, status_of
+from .coordination.barriers import Barrier
+from .coordination.claims import this_process
+from .coordination.counters import Counter
+from .coordination.elections import Election, Leadership
+from .coordination.groups import Group
+from .coordination.once import Once
+from .coordination.primitive import Primitive
+from .coordination.queues import Queue
+from .coordination.semaphores import Semaphore
 from .errors import NotFound
 from .kv import Kv
-from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule
+from .schedules import Schedule, ScheduleOptions, Schedules, describe_schedule, with_default_zone
 from .sessions import Guard, Session
 from .shards import ShardMembership, Shards, ShardSetRow
 from .submitted import Task
 from .tasks import Call, as_task
 
 if TYPE_CHECKING:
-    from typing_extensions import ParamSpec, Self, TypeVarTuple, Unpack
+    from typing_extensions import Concatenate, Self, TypeVarTuple, Unpack
 
-    P = ParamSpec("P")
     Ts = TypeVarTuple("Ts")
 A = TypeVar("A")
 T = TypeVar("T")
@@ -96,37 +102,8 @@ class Client:
 
     # ---- tasks ----
 
-    @overload
-    def submit(self, kind: str, *args: Any, **options: Unpack[SubmitOptions]) -> Task[Any]: ...
-
-    @overload
-    def submit(self, kind: Call[T], **options: Unpack[SubmitOptions]) -> Task[T]: ...
-
-    @overload
-    def submit(
-        self,
-        kind: Callable[[Unpack[Ts]], Coroutine[Any, Any, T]],
-        /,
-        *args: Unpack[Ts],
-        **options: Unpack[SubmitOptions],
-    ) -> Task[T]: ...
-
-    @overload
-    def submit(self, kind: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
-
-    @overload
-    def submit(
-        self,
-        kind: Callable[[Unpack[Ts]], T],
-        /,
-        *args: Unpack[Ts],
-        **options: Unpack[SubmitOptions],
-    ) -> Task[T]: ...
-
-    @overload
-    def submit(self, kind: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
-
-    @takes("kind", options=SubmitOptions)  # type: ignore[misc]
+    @typed_as(Submit)
+    @takes("kind", options=SubmitOptions)
     def submit(self, *args: Any, **named: Any) -> Task[Any]:
         """Submit a task and return a handle for it. Pass a function, a :class:`tenure.Call` or a task type.
 
@@ -241,6 +218,14 @@ class Client:
         self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
     ) -> Schedule: ...
 
+    @overload
+    def schedule(
+        self, name: str, kind: Callable[Concatenate[A, ...], object], first: A, /, *args: Any, **named: Any
+    ) -> Schedule: ...
+
+    @overload
+    def schedule(self, name: str, kind: Callable[..., object], /, **named: Any) -> Schedule: ...
+
     @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
     def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Add a schedule that submits a task repeatedly. It replaces any schedule with the same name.
@@ -254,18 +239,21 @@ class Client:
 
         ``on_failure`` is a task function or :class:`tenure.Hook` to submit when a run fails permanently. If you omit
         it, the schedule's existing hook is removed.
+
+        To declare schedules in code, so that a deployment also removes old ones, use :class:`tenure.ScheduleSet`.
         """
+        return self.schedules._set(*self._describe_schedule(args, named))
+
+    def _describe_schedule(self, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         name, args = pop_first("name", args, named)
         kind, args = pop_first("kind", args, named)
         hook, options = pop_hook(kind, named), pop_options(ScheduleOptions, YIELDING_IN_SCHEDULES, kind, args, named)
         call = call_of(kind, args, named)
-        if options.get("cron") and options.get("tz") is None and (adapted := adapt(call.kind)):
-            options["tz"] = adapted.zone
-        new = describe_schedule(describe(call, self.nodes, options, "schedule"), options)
+        new = describe_schedule(describe(call, self.nodes, options, "schedule"), with_default_zone(call, options))
         if hook is not None:
             new["on_failure"] = describe_hook(hook, self.nodes)
             new["task"].pop("on_failure", None)  # It replaces the hook of the decorator.
-        return self.schedules._set(name, new)
+        return name, new
 
     @overload
     def task(self, id: str, *, of: Callable[..., Coroutine[Any, Any, T]]) -> Task[T]: ...
@@ -291,10 +279,10 @@ class Client:
             raise NotFound(f"there is no task with the key {key!r}", code="not-found")
         return self.task(view["id"])
 
-    def find_task(self, key: str) -> Any | None:
+    def find_task(self, key: str) -> TaskStatus | None:
         """Return the status of the task with this idempotency key, or ``None`` if the key is not in use."""
         page = self._http.send("GET", f"/v1/tasks?once_key={quote(key, safe='')}").json()
-        return next(iter(page["tasks"]), None)
+        return next(map(TaskStatus, page["tasks"]), None)
 
     def find_work(self, key: str) -> Task | None:
         """Return a handle for the newest task with this idempotency key, or for the task's latest replay.
@@ -307,18 +295,17 @@ class Client:
             id = (self.find_task(key) or {}).get("id")
         return self.task(id) if id else None
 
-    def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[Any]:
+    def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[TaskStatus]:
         """Yield the status of each task with this state and task type, oldest first.
 
-        ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``. In the returned status,
-        ``waiting`` appears as ``pending``, and ``running`` as ``assigned``.
+        ``state`` is ``waiting``, ``running``, ``done``, ``failed``, ``cancelled`` or ``lost``.
         """
         # Nodes of earlier releases know only these spellings.
         state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
         query = {"state": state or "", "kind": kind or "", "after": "t0"}
         while query["after"]:
             page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()
-            yield from page["tasks"]
+            yield from map(TaskStatus, page["tasks"])
             query["after"] = page.get("next")
 
     def history(self, *, limit: int = 100, **wanted: Unpack[HistoryFilter]) -> History:
@@ -387,7 +374,7 @@ class Client:
         """Yield all jobs, sorted by name."""
         return map(status_of, self._http.rows("/v1/jobs", "jobs"))
 
-    # ---- sessions and rights ----
+    # ---- sessions and coordination primitives ----
 
     def session(self, ttl: float = 6.0, label: str = "python") -> Session:
         """Open a session that is renewed automatically. Closing it removes its keys and releases its locks."""
@@ -395,29 +382,63 @@ class Client:
         self._sessions.add(session)
         return session
 
-    def lock(self, name: str, *, wait: float = 0.0, shared: bool = False, ttl: float = 6.0) -> Guard:
-        """Acquire a lock, waiting for up to ``wait`` seconds. Raises :class:`Held` if it is still held by then.
+    def lock(
+        self,
+        name: str,
+        *,
+        wait: float | None = 0.0,
+        shared: bool = False,
+        ttl: float = 6.0,
+        session: Session | None = None,
+    ) -> Guard:
+        """Acquire a lock, waiting for up to ``wait`` seconds, or without a limit for ``None``.
 
-        If the session expires during the wait, the lock is claimed again with a new session. If no time is left for
-        that, :class:`Lost` is raised.
+        Raises :class:`Held` if the lock is still held by then.
+
+        The guard gets its own session, which expires ``ttl`` seconds after its last renewal. If that happens during the
+        wait, the lock is claimed again with a new session. If no time is left for that, :class:`Lost` is raised.
+
+        With ``session``, the lock ends with that session instead, and so does the wait. If a claim or a release gets no
+        response, the client ends the session, because the claim might otherwise stay forever.
         """
-        holder = f"{socket.gethostname()}:{os.getpid()}"  # Other clients see it in their errors.
-        return self._claim(f"/v1/locks/{escape(name)}", {"shared": shared, "value": holder}, wait, ttl)
+        return self._primitive("locks", name).claim(Guard, {"shared": shared, **this_process()}, wait, ttl, session)
 
-    def elect(self, name: str, value: str = "", *, wait: float = 0.0, ttl: float = 6.0) -> Guard:
-        """Become the leader of an election, waiting for up to ``wait`` seconds. Other clients can read ``value``.
+    def election(self, name: str) -> Election:
+        """Return the election with this name."""
+        return Election(self._primitive("elections", name))
 
-        It raises the same errors as :meth:`lock`.
-        """
-        return self._claim(f"/v1/elections/{escape(name)}", {"value": value}, wait, ttl)
+    def elect(
+        self, name: str, value: str = "", *, wait: float | None = 0.0, ttl: float = 6.0, session: Session | None = None
+    ) -> Leadership:
+        """Become the leader of an election, like :meth:`tenure.Election.campaign`, but by default without waiting."""
+        return self.election(name).campaign(value, wait=wait, ttl=ttl, session=session)
 
     def leader(self, name: str) -> str | None:
         """Return the value that an election's leader has published, or ``None`` if there is no leader."""
-        holders = self._http.send("GET", f"/v1/elections/{escape(name)}").json()["holders"]
-        return decoded(holders[0], "value").decode() if holders else None
+        return leader.text if (leader := self.election(name).leader()) else None
 
-    def _claim(self, path: str, claim: dict[str, Any], wait: float, ttl: float) -> Guard:
-        return acquire(self._http, lambda: self.session(ttl), path, claim, wait)
+    def group(self, name: str) -> Group:
+        """Return the group with this name."""
+        return Group(self._primitive("groups", name))
+
+    def semaphore(self, name: str, limit: int) -> Semaphore:
+        """Return a semaphore with ``limit`` permits."""
+        return Semaphore(self._primitive("semaphores", name), limit)
+
+    def barrier(self, name: str, parties: int) -> Barrier:
+        """Return a barrier that opens when this number of parties are waiting."""
+        return Barrier(self._primitive("barriers", name), parties)
+
+    def queue(self, name: str) -> Queue:
+        """Return the queue with this name. It holds plain values, and has nothing to do with tasks."""
+        return Queue(self._primitive("queues", name))
+
+    def once(self, name: str) -> Once:
+        """Return the one-time work with this name."""
+        return Once(self._primitive("once", name))
+
+    def _primitive(self, kinds: str, name: str) -> Primitive:
+        return Primitive(self._http, self.session, kinds, name)
 
     def counter(self, name: str) -> Counter:
         """Return a counter."""
@@ -446,28 +467,6 @@ class Client:
     def members(self) -> Any:
         """Return the cluster's nodes, as seen by the responding node."""
         return self._http.send("GET", "/v1/members").json()["members"]
-
-
-class Counter:
-    """A replicated counter. Each addition is applied once, even if the client had to retry the request."""
-
-    def __init__(self, http: Transport, name: str) -> None:
-        self._http = http
-        self._path = f"/v1/counters/{escape(name)}"
-        self._name = name
-
-    @property
-    def value(self) -> int:
-        """The current value."""
-        return int(self._http.send("GET", self._path).json()["value"])
-
-    def add(self, by: int = 1, *, key: str | None = None) -> int:
-        """Add to the counter and return its new value.
-
-        ``key`` is an idempotency key: a second addition with the same key within an hour has no effect.
-        """
-        once = key or f"{self._name[:400]}#{uuid.uuid4().hex}"
-        return int(self._http.send("POST", self._path, {"by": by, "once": once}, repeatable=True).json()["value"])
 
 
 __all__ = ["Client", "Counter", "Guard", "Session"]

@@ -11,9 +11,11 @@ from ._calls.options import TaskOptions
 from ._ends import Ends
 from ._forms.fields import date_of, millis, span_of
 from ._http import escape
+from ._submission.foreign import adapt
 from .batch.hooks import hook_of
 from .errors import NotFound
 from .submitted import Task
+from .tasks import Call
 
 #: The policy for a run that is due before the previous run has finished.
 Overlap = Literal["skip", "queue", "parallel"]
@@ -68,6 +70,8 @@ class Schedule:
     last_failure: datetime | None = None
     #: The number of failed runs since the last success.
     failures_in_a_row: int = 0
+    #: The application whose :class:`tenure.ScheduleSet` has deployed the schedule.
+    app: str | None = None
 
 
 class Schedules:
@@ -132,6 +136,13 @@ def describe_schedule(task: Mapping[str, Any], options: Mapping[str, Any]) -> di
     return {"cron": cron, "zone": _zone(tz), **new}
 
 
+def with_default_zone(call: Call[Any], options: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the options with the time zone of the task's framework, unless they name one."""
+    if options.get("cron") and options.get("tz") is None and (adapted := adapt(call.kind)):
+        return {**options, "tz": adapted.zone}
+    return options
+
+
 def _zone(tz: str | tzinfo | None) -> str:
     if tz is None or tz is timezone.utc:
         return "UTC"
@@ -165,6 +176,7 @@ def _schedule(view: Mapping[str, Any]) -> Schedule:
         last_success=date_of(view.get("last_success")),
         last_failure=date_of(view.get("last_failure")),
         failures_in_a_row=view.get("failures_in_a_row", 0),
+        app=view.get("app"),
     )
 
 

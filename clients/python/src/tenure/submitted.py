@@ -12,13 +12,15 @@ from ._base.text import json_text, printable
 from ._calls.changes import Changes, changed_fields
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
+from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
 from ._forms.arguments import encode
 from ._forms.fields import result_of, state_of
 from ._forms.resources import Resources
 from ._forms.values import dumps, to_json, with_sorted_sets
 from ._http import escape
-from ._http.polling import Steps, end_of, poll, ready
+from ._http.polling import PENDING, Steps, end_of, poll, ready
+from ._http.threads import each_in_own_thread
 from ._submission.describe import call_of as call_of
 from ._submission.describe import resolve
 from ._submission.released import describe as describe
@@ -57,8 +59,10 @@ class Task(Generic[R_co]):
     ) -> None:
         self._of = of
         self._conflict = conflict
-        self._ends = ends
-        self._http = ends.http
+        self._ends = ends.pinned()
+        self._http = self._ends.http
+        #: True if the handle comes from an asynchronous call, so that blocking the loop is probably a mistake.
+        self._is_for_async = False
         #: The id of the task, such as ``t42``.
         self.id = id
 
@@ -73,17 +77,23 @@ class Task(Generic[R_co]):
         self._ends.add([(self.id, future)])
         return asyncio.wrap_future(future).__await__()
 
-    def status(self) -> Any:
-        """Return the task's state and history.
+    def status(self) -> TaskStatus:
+        """Return the task's state, progress and history."""
+        self._warn_in_loop("status_async()")
+        return TaskStatus(self._http.send("GET", f"/v1/tasks/{escape(self.id)}").json())
 
-        The status of a task with steps also contains ``step_count`` and, where they apply, ``waits_for`` (a step),
-        ``pause`` and ``is_closing``.
-        """
-        return self._http.send("GET", f"/v1/tasks/{escape(self.id)}").json()
+    async def status_async(self) -> TaskStatus:
+        """Return the task's status, without blocking the event loop."""
+        return await asyncio.to_thread(self.status)
 
     def cancel(self, reason: str = "") -> None:
         """Cancel the task. If it has already finished, it keeps its result, and this method raises an error."""
+        self._warn_in_loop("cancel_async()")
         self._http.send("POST", f"/v1/tasks/{escape(self.id)}/cancel", {"reason": reason}, repeatable=True)
+
+    async def cancel_async(self, reason: str = "") -> None:
+        """Cancel the task, without blocking the event loop."""
+        await asyncio.to_thread(self.cancel, reason)
 
     def replay(
         self,
@@ -180,9 +190,19 @@ class Task(Generic[R_co]):
         :class:`Conflict` if the task's ``key`` belongs to another function. If you call this inside a task, the calling
         task lends its slot to other tasks while it waits.
         """
+        self._warn_in_loop("result_async()")
         with Wait(self.id):
             result: R_co = self._result_of(next(ready(self._end(timeout))))
             return result
+
+    async def result_async(self, timeout: float | None = None) -> R_co:
+        """Wait like :meth:`result`, without blocking the event loop. Without a timeout, this is ``await task``."""
+        if timeout is None:
+            return await self
+        with Wait(self.id):
+            [view] = [step async for step in each_in_own_thread(self._end(timeout)) if step is not PENDING]
+        result: R_co = self._result_of(view)
+        return result
 
     def stdout(self, timeout: float | None = None) -> Iterator[bytes]:
         """Wait until a command has finished or failed, and yield its complete output in chunks of up to 2 MiB.
@@ -217,6 +237,12 @@ class Task(Generic[R_co]):
         check_kind(view, self._of.kind)
         unwrap = self._of._shown_result
         return unwrap(result_of(view)) if unwrap else result_of(view)
+
+    def _warn_in_loop(self, coroutine: str) -> None:
+        if self._is_for_async and asyncio._get_running_loop() is not None:
+            warnings.warn(
+                f"this call blocks the event loop; use `await task.{coroutine}`", RuntimeWarning, stacklevel=3
+            )
 
     def _check_kind(self) -> None:
         if self._conflict:

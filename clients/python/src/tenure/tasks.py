@@ -11,11 +11,11 @@ import warnings
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial, update_wrapper
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, overload
 from weakref import WeakValueDictionary
 
 from ._base.decorators import is_same_code, wrapped_by
-from ._calls.options import DECLARED, TaskOptions, fields_of, given
+from ._calls.options import DECLARED, SubmitOptions, TaskOptions, fields_of, given
 from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes
 from ._forms.arguments import Parameters
@@ -27,6 +27,10 @@ from .errors import Fatal, NotJson, Stopped
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
+
+    from .aio import AsyncClient
+    from .client import Client
+    from .submitted import Task
 
     P = ParamSpec("P")
 else:
@@ -69,6 +73,10 @@ class TaskFunction(Generic[P, R]):
         self._set_function(function)
         # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
         vars(self)["with_args"] = type(self).with_args.__get__(self)
+        for method in ("delay", "delay_async"):
+            # A function that is also a task of Celery or RQ keeps their `delay`.
+            foreign = None if any(wrapped_by(function, TaskFunction)) else getattr(function, method, None)
+            vars(self)[method] = foreign or getattr(type(self), method).__get__(self)
         self._origin = _Origin.of(function)
         #: The function without the decorators above the task.
         self._marked = function
@@ -115,6 +123,31 @@ class TaskFunction(Generic[P, R]):
     def with_args(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Bind arguments, and return a call to submit. Their names may clash with options, such as ``timeout``."""
         return Call(self._as_defined(), args, kwargs)
+
+    @overload
+    def delay(self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
+
+    @overload
+    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R]: ...
+
+    def delay(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
+        """Submit a task through :func:`tenure.default_client`. All arguments go to the function.
+
+        To set options, write ``function.with_args(…).submit(…)``.
+        """
+        return self.with_args(*args, **kwargs).submit()
+
+    @overload
+    async def delay_async(
+        self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Task[T]: ...
+
+    @overload
+    async def delay_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R]: ...
+
+    async def delay_async(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
+        """Submit a task like :meth:`delay`, without blocking the event loop."""
+        return await self.with_args(*args, **kwargs).submit_async()
 
     def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Return the input of a task for these arguments, as JSON data."""
@@ -201,6 +234,21 @@ class Call(Generic[R_co]):
         if type(self.kind) is partial:
             kind, args, kwargs = flattened(self.kind, self.args, self.kwargs)
             vars(self).update(kind=kind, args=args, kwargs=kwargs)
+
+    def submit(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
+        """Submit a task through :func:`tenure.default_client`, with the options of :meth:`tenure.Client.submit`."""
+        return DefaultClients.blocking().submit(self, **options)
+
+    async def submit_async(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
+        """Submit a task like :meth:`submit`, without blocking the event loop."""
+        return await DefaultClients.for_async().submit(self, **options)
+
+
+class DefaultClients:
+    """The sources of the default clients. The package sets them, because clients lie above task functions."""
+
+    blocking: ClassVar[Callable[[], Client]]
+    for_async: ClassVar[Callable[[], AsyncClient]]
 
 
 @overload

@@ -14,11 +14,12 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from .._base.leases import spans
 from .._forms.fields import millis
 from .._http import Transport, may_pass
 from ..errors import Lost, TenureError
 from ..sessions import LOSS_HINT, Session
-from ._shard import Shard, spans
+from ._shard import Shard
 
 if TYPE_CHECKING:
     from typing_extensions import Self

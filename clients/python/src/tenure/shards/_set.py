@@ -10,6 +10,7 @@ from typing import Any
 
 from .._forms.fields import millis, record
 from .._http import Transport, escape
+from .._http.threads import own_hangup
 from ..errors import Invalid
 from ..sessions import Session
 from ._membership import POLL, ShardMembership
@@ -42,8 +43,8 @@ class Shards:
         session = Session(self._http, ttl, "python", lambda _: None)
         path = f"{self._path}/members/{session.id}"
         try:
-            joined = self._http.send("PUT", path, {"count": self.count, "value": value}, repeatable=True).json()
-            return ShardMembership(self._http, session, path, joined, self._memberships)
+            joined = session._http.send("PUT", path, {"count": self.count, "value": value}, repeatable=True).json()
+            return ShardMembership(session._http, session, path, joined, self._memberships)
         except BaseException:
             session.close()
             raise
@@ -67,7 +68,7 @@ class Shards:
         end = time.monotonic() + timeout
         while (span := min(POLL, end - time.monotonic())) > 0:
             path = f"{self._path}?after={revision}&wait={millis(span)}ms"
-            view = self._http.send("GET", path, wait=span, timeout=WATCH_TIMEOUT).json()
+            view = self._http.send("GET", path, wait=span, timeout=WATCH_TIMEOUT, hangup=own_hangup()).json()
             if view["revision"] != revision:
                 return view
         return None

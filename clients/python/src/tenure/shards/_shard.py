@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import math
-import threading
-from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from .._base.clock import now
+from .._base.leases import Flag
 from ..errors import Lost
 from ..sessions import LOSS_HINT
 
@@ -30,8 +27,8 @@ class Shard:
         self.number = number
         #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence = fence
-        self._revoked = threading.Event()
-        self._ended = threading.Event()
+        self._revoked = Flag()
+        self._ended = Flag()
         self._knows_of_end = False
 
     def __repr__(self) -> str:
@@ -66,12 +63,12 @@ class Shard:
 
     def wait_revoked(self, timeout: float | None = None) -> bool:
         """Wait until the shard is revoked or lost. Returns false after ``timeout`` seconds."""
-        self._wait(self._revoked, timeout)
+        self._revoked.wait_during(self._member._valid_for, timeout)
         return self.is_revoked
 
     def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait until the shard is lost or released. Returns false after ``timeout`` seconds."""
-        self._wait(self._ended, timeout)
+        self._ended.wait_during(self._member._valid_for, timeout)
         return self.valid_for == 0.0
 
     def release(self) -> None:
@@ -82,22 +79,6 @@ class Shard:
         self._knows_of_end = True
         self._member._release(self)
 
-    def _wait(self, event: threading.Event, timeout: float | None) -> None:
-        for span in spans(self._member._valid_for, timeout):
-            if event.wait(span):
-                return
-
     def _end(self) -> None:
         self._ended.set()
         self._revoked.set()
-
-
-def spans(valid_for: Callable[[], float], timeout: float | None) -> Iterator[float]:
-    """Yield times to wait, in seconds, until a lease or the timeout has ended."""
-    end = math.inf if timeout is None else now() + timeout
-    while (span := min(valid_for(), end - now(), SPAN_MAX)) > 0:
-        yield span
-
-
-#: The longest wait without a look at the lease, in seconds. A wait does not count a suspend of the machine.
-SPAN_MAX = 1.0

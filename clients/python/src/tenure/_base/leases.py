@@ -1,0 +1,81 @@
+"""Waits that end no later than a lease, for threads and for coroutines.
+
+A lease is given as a function that returns the number of seconds for which it is certain to last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import threading
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import TypeVar
+
+from .clock import now
+
+T = TypeVar("T")
+Lease = Callable[[], float]
+
+
+class Flag(threading.Event):
+    """An event for which coroutines can wait, too."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._waiters: dict[asyncio.Future[None], asyncio.AbstractEventLoop] = {}
+
+    def set(self) -> None:
+        super().set()
+        for waiter, loop in self._waiters.copy().items():
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(waiter.cancel)
+
+    def wait_during(self, lease: Lease, timeout: float | None) -> None:
+        """Wait until the flag is set, or the lease or the timeout has ended."""
+        for span in spans(lease, timeout):
+            if self.wait(span):
+                return
+
+    async def wait_during_async(self, lease: Lease, timeout: float | None) -> None:
+        """Wait like :meth:`wait_during`, without blocking the event loop."""
+        loop = asyncio.get_running_loop()
+        waiter = loop.create_future()
+        self._waiters[waiter] = loop
+        try:
+            for span in spans(lease, timeout):
+                if self.is_set():
+                    return
+                await asyncio.wait([waiter], timeout=span)
+        finally:
+            del self._waiters[waiter]
+
+
+def spans(lease: Lease, timeout: float | None) -> Iterator[float]:
+    """Yield times to wait, in seconds, until a lease or the timeout has ended."""
+    end = math.inf if timeout is None else now() + timeout
+    while (span := min(lease(), end - now(), SPAN_MAX)) > 0:
+        yield span
+
+
+async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Exception) -> T:
+    """Return the result of ``work``. If the lease is about to end, cancel the work, wait for it, and raise ``loss``."""
+    task = asyncio.ensure_future(work)
+    watch = asyncio.ensure_future(ended.wait_during_async(lambda: lease() - MARGIN, None))
+    try:
+        if lease() > MARGIN:
+            await asyncio.wait([task, watch], return_when=asyncio.FIRST_COMPLETED)
+        if task.done():
+            return task.result()
+    finally:
+        watch.cancel()
+        if task.cancel():
+            await asyncio.wait([task])
+    raise loss from (None if task.cancelled() else task.exception())
+
+
+#: The longest wait without a look at the lease, in seconds. A wait does not count a suspend of the machine.
+SPAN_MAX = 1.0
+
+#: Time in seconds by which work is cancelled before its lease ends.
+MARGIN = 0.02

@@ -1,0 +1,121 @@
+"""Blocking requests as coroutines.
+
+Short requests share a pool. A wait without a bound gets its own thread, so that it delays no other request. If its
+coroutine is cancelled, the request that was sent with :func:`own_hangup` raises ``HungUp``, which ends the thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager
+from contextvars import ContextVar, copy_context
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from .._fork import PerProcess
+from .transport import Hangup
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    P = ParamSpec("P")
+T = TypeVar("T")
+C = TypeVar("C", bound="AbstractAsyncContextManager[Any, None]")
+
+
+class Pool:
+    """Threads for short requests. They start on demand in each process, also after :meth:`close`."""
+
+    def __init__(self, size: int, name: str) -> None:
+        self._make = partial(ThreadPoolExecutor, size, thread_name_prefix=name)
+        self._executor = PerProcess(self._make)
+
+    def get(self) -> ThreadPoolExecutor:
+        """Return the executor of this process."""
+        return self._executor.get()
+
+    def close(self) -> None:
+        """Let the threads end. An executor ends them when the last wait that uses it has dropped it."""
+        self._executor = PerProcess(self._make)
+
+    async def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call a function in one of the threads."""
+        call = partial(function, *args, **kwargs)
+        # The threads are not those of the loop, which other code may need meanwhile.
+        return await asyncio.get_running_loop().run_in_executor(self.get(), copy_context().run, call)
+
+
+class Acquisition(Generic[C]):
+    """A request for something that must be released. Use it in ``async with``, or await it and release the result."""
+
+    def __init__(self, acquire: Callable[[], Coroutine[Any, Any, C]]) -> None:
+        self._acquire = acquire
+
+    def __await__(self) -> Generator[Any, None, C]:
+        return self._acquire().__await__()
+
+    async def __aenter__(self) -> C:
+        self._held = await self
+        return self._held
+
+    async def __aexit__(self, *error: Any) -> None:
+        await self._held.__aexit__(*error)
+
+
+def acquisition(acquire: Callable[[], T], release: Callable[[T], object], wrap: Callable[[T], C]) -> Acquisition[C]:
+    """Return the request for a blocking ``acquire``. If the request is cancelled, a late result is released."""
+
+    async def wrapped() -> C:
+        return wrap(await in_own_thread(acquire, release))
+
+    return Acquisition(wrapped)
+
+
+async def in_own_thread(function: Callable[[], T], discard: Callable[[T], object] | None = None) -> T:
+    """Call a function in a new thread. ``discard`` receives a result that the cancelled caller has not taken."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+    hangup = Hangup()
+
+    def run() -> None:
+        _HANGUP.set(hangup)
+        try:
+            future.set_result(function())
+        except BaseException as error:
+            future.set_exception(error)
+
+    def discard_result(_: object) -> None:
+        if discard and future.exception() is None:
+            _start(lambda: discard(future.result()))
+
+    _start(run)
+    try:
+        return await asyncio.wrap_future(future)
+    except asyncio.CancelledError:
+        hangup.hang_up()
+        future.add_done_callback(discard_result)
+        raise
+
+
+async def each_in_own_thread(items: Iterator[T]) -> AsyncIterator[T]:
+    """Yield the items of an iterator that blocks."""
+    while item := await in_own_thread(lambda: list(islice(items, 1))):
+        yield item[0]
+
+
+def own_hangup() -> Hangup:
+    """Return the hangup for a request that waits. Raises ``HungUp`` if the thread's coroutine was cancelled."""
+    hangup = _HANGUP.get() or Hangup()
+    hangup.use(None)
+    return hangup
+
+
+def _start(function: Callable[[], object]) -> None:
+    threading.Thread(target=copy_context().run, args=(function,), name="tenure-wait", daemon=True).start()
+
+
+_HANGUP: ContextVar[Hangup | None] = ContextVar("tenure_hangup", default=None)

@@ -1,0 +1,86 @@
+"""Barriers: a fixed number of processes wait for each other."""
+
+from __future__ import annotations
+
+from .._http.polling import end_of
+from .._http.threads import Acquisition, in_own_thread
+from ..errors import Lost
+from ..sessions import LOSS_HINT, Guard, Session
+from .guards import AsyncGuard, AsyncSession, claiming
+from .primitive import Primitive
+
+
+class Barrier:
+    """A barrier that opens when a given number of parties are waiting. It can be used repeatedly."""
+
+    def __init__(self, primitive: Primitive, parties: int) -> None:
+        self._primitive = primitive
+        self._parties = parties
+
+    def wait(self, timeout: float | None = None, *, ttl: float = 6.0, session: Session | None = None) -> Pass:
+        """Wait until the barrier opens. Raises :class:`Held` after ``timeout`` seconds.
+
+        A party that has died is counted until its session ends. If this party's session expires, :class:`Lost` is
+        raised, and the barrier may have counted the party. For the options, see :meth:`tenure.Client.lock`.
+        """
+        passed = self._primitive.claim(Pass, {"parties": self._parties}, timeout, ttl, session)
+        passed._primitive = self._primitive.pinned()
+        return passed
+
+
+class Pass(Guard):
+    """The guard of a party that has passed a barrier. Releasing it does not wait for the other parties."""
+
+    _primitive: Primitive
+
+    @property
+    def is_leader(self) -> bool:
+        """True for exactly one party of each round."""
+        return bool(self._grant["leads"])
+
+    def leave(self, timeout: float | None = None) -> None:
+        """Leave the barrier, and wait until all parties of this round have left or died. This is a double barrier.
+
+        Raises :class:`TimeoutError` after ``timeout`` seconds, and :class:`Lost` if this party's pass had ended before,
+        so that the others may not have waited for it.
+        """
+        end = end_of(timeout)
+        try:
+            view = self._primitive.read()
+        finally:
+            self.release()
+        rounds = [holder["round"] for holder in view["holders"] if holder["fence"] == self.fence]
+        if not rounds:
+            raise Lost(f"the pass for {self._title} had already ended", code="lost", hint=LOSS_HINT)
+        view = self._primitive.read()
+        while any(holder["round"] in rounds for holder in view["holders"]):
+            if (view := self._primitive.changed(view["revision"], end)) is None:
+                raise TimeoutError(f"other parties have not left {self._title}")
+
+
+class AsyncBarrier:
+    """A :class:`tenure.Barrier` for ``async`` code."""
+
+    def __init__(self, barrier: Barrier) -> None:
+        self._barrier = barrier
+
+    def wait(
+        self, timeout: float | None = None, *, ttl: float = 6.0, session: AsyncSession | None = None
+    ) -> Acquisition[AsyncPass]:
+        """Wait until the barrier opens. A cancelled party is counted until the cluster has applied its withdrawal."""
+        return claiming(AsyncPass, self._barrier.wait, timeout, ttl=ttl, session=session)
+
+
+class AsyncPass(AsyncGuard):
+    """A :class:`tenure.Pass` for ``async`` code."""
+
+    _guard: Pass
+
+    @property
+    def is_leader(self) -> bool:
+        """True for exactly one party of each round."""
+        return self._guard.is_leader
+
+    async def leave(self, timeout: float | None = None) -> None:
+        """Leave the barrier, and wait until all parties of this round have left or died."""
+        await in_own_thread(lambda: self._guard.leave(timeout))

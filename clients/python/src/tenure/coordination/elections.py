@@ -1,0 +1,83 @@
+"""Elections: one leader for each name, which publishes a value."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+
+from .._http.threads import Acquisition, Pool, each_in_own_thread, in_own_thread
+from ..sessions import Guard, Session
+from .claims import bytes_of, value_field
+from .guards import AsyncGuard, AsyncSession, claiming
+from .primitive import Holder, Primitive, holders_of
+
+
+class Election:
+    """A leader election among the processes of an application. Candidates lead in the order of their arrival."""
+
+    def __init__(self, primitive: Primitive) -> None:
+        self._primitive = primitive
+
+    def campaign(
+        self, value: str | bytes = "", *, wait: float | None = None, ttl: float = 6.0, session: Session | None = None
+    ) -> Leadership:
+        """Wait until this process leads. Others see ``value``. For the options, see :meth:`tenure.Client.lock`."""
+        return self._primitive.claim(Leadership, value_field(value), wait, ttl, session)
+
+    def leader(self) -> Holder | None:
+        """Return the current leader, if there is one."""
+        return next(iter(holders_of(self._primitive.first_page())), None)
+
+    def watch(self, *, timeout: float | None = None) -> Iterator[Holder | None]:
+        """Yield the current leader or ``None``, and then each change of the leader or its value.
+
+        A watch never goes back to an earlier leader, but may skip a brief one. With ``timeout``, the iterator ends once
+        nothing has changed for that long.
+        """
+        return (next(iter(holders), None) for holders in self._primitive.holder_lists(timeout))
+
+
+class Leadership(Guard):
+    """The leadership that this process holds."""
+
+    _is_role = True
+
+    def proclaim(self, value: str | bytes) -> None:
+        """Replace the value that other clients see. Raises :class:`Lost` if the leadership has ended."""
+        self._publish(bytes_of(value))
+
+
+class AsyncElection:
+    """An :class:`tenure.Election` for ``async`` code."""
+
+    def __init__(self, election: Election, pool: Pool) -> None:
+        self._election = election
+        self._pool = pool
+
+    def campaign(
+        self,
+        value: str | bytes = "",
+        *,
+        wait: float | None = None,
+        ttl: float = 6.0,
+        session: AsyncSession | None = None,
+    ) -> Acquisition[AsyncLeadership]:
+        """Wait until this process leads. Other clients see ``value``."""
+        return claiming(AsyncLeadership, self._election.campaign, value, wait=wait, ttl=ttl, session=session)
+
+    async def leader(self) -> Holder | None:
+        """Return the current leader, if there is one."""
+        return await self._pool.call(self._election.leader)
+
+    def watch(self, *, timeout: float | None = None) -> AsyncIterator[Holder | None]:
+        """Yield the current leader or ``None``, and then each change of the leader or its value."""
+        return each_in_own_thread(self._election.watch(timeout=timeout))
+
+
+class AsyncLeadership(AsyncGuard):
+    """A :class:`tenure.Leadership` for ``async`` code."""
+
+    _guard: Leadership
+
+    async def proclaim(self, value: str | bytes) -> None:
+        """Replace the value that other clients see. Raises :class:`Lost` if the leadership has ended."""
+        await in_own_thread(lambda: self._guard.proclaim(value))

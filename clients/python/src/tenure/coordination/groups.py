@@ -1,0 +1,110 @@
+"""Groups: lists of the processes that are present, each with a value."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+
+from .._http.threads import Acquisition, Pool, each_in_own_thread, in_own_thread
+from ..sessions import Guard, Session
+from .claims import bytes_of, value_field
+from .guards import AsyncGuard, AsyncSession, claiming
+from .primitive import Holder, Primitive, holders_of
+
+
+class Group:
+    """A group of live processes, for service discovery and failure detection.
+
+    A member is listed until it leaves or its session ends, so a listed member may already be dead.
+    """
+
+    def __init__(self, primitive: Primitive) -> None:
+        self._primitive = primitive
+
+    def join(self, value: str | bytes = "", *, ttl: float = 6.0, session: Session | None = None) -> Membership:
+        """Join the group. Other clients see ``value``. For ``ttl`` and ``session``, see :meth:`tenure.Client.lock`."""
+        # A member never waits for others. The time is for another try after a lost response.
+        return self._primitive.claim(Membership, value_field(value), self._primitive.http.timeout, ttl, session)
+
+    def members(self) -> list[Holder]:
+        """Return the members in the order in which they joined."""
+        return holders_of(self._primitive.read())
+
+    def watch(self, *, timeout: float | None = None) -> Iterator[GroupChange]:
+        """Yield the current members, who all count as ``joined``, and then each change.
+
+        A watch never goes back to an earlier state, but may skip a brief one. With ``timeout``, the iterator ends once
+        nothing has changed for that long.
+        """
+        before: dict[int, Holder] = {}
+        for members in self._primitive.holder_lists(timeout):
+            after = {member.fence: member for member in members}
+            yield GroupChange(
+                members,
+                joined=[member for member in members if member.fence not in before],
+                left=[member for member in before.values() if member.fence not in after],
+                updated=[member for member in members if before.get(member.fence, member) != member],
+            )
+            before = after
+
+
+@dataclass(frozen=True)
+class GroupChange:
+    """The members of a group, and the differences from the previous list of the same watch."""
+
+    members: list[Holder]
+    joined: list[Holder]
+    #: The former members, with their last known values.
+    left: list[Holder]
+    #: The members that have published a new value.
+    updated: list[Holder]
+
+
+class Membership(Guard):
+    """The membership of this process in a group."""
+
+    _is_role = True
+
+    def set(self, value: str | bytes) -> None:
+        """Replace the value of this member. Raises :class:`Lost` if the membership has ended."""
+        self._publish(bytes_of(value))
+
+    def leave(self) -> None:
+        """Leave the group."""
+        self.release()
+
+
+class AsyncGroup:
+    """A :class:`tenure.Group` for ``async`` code."""
+
+    def __init__(self, group: Group, pool: Pool) -> None:
+        self._group = group
+        self._pool = pool
+
+    def join(
+        self, value: str | bytes = "", *, ttl: float = 6.0, session: AsyncSession | None = None
+    ) -> Acquisition[AsyncMembership]:
+        """Join the group. Other clients see ``value``."""
+        return claiming(AsyncMembership, self._group.join, value, ttl=ttl, session=session)
+
+    async def members(self) -> list[Holder]:
+        """Return the members in the order in which they joined."""
+        return await self._pool.call(self._group.members)
+
+    def watch(self, *, timeout: float | None = None) -> AsyncIterator[GroupChange]:
+        """Yield the current members, and then each change."""
+        return each_in_own_thread(self._group.watch(timeout=timeout))
+
+
+class AsyncMembership(AsyncGuard):
+    """A :class:`tenure.Membership` for ``async`` code."""
+
+    _guard: Membership
+
+    async def set(self, value: str | bytes) -> None:
+        """Replace the value of this member. Raises :class:`Lost` if the membership has ended."""
+        await in_own_thread(lambda: self._guard.set(value))
+
+    async def leave(self) -> None:
+        """Leave the group."""
+        await self.release()

@@ -1,0 +1,108 @@
+"""Sessions and guards for ``async`` code."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .._base.leases import run_during
+from .._http.threads import Acquisition, acquisition, in_own_thread
+from ..errors import Lost
+from ..sessions import Guard, Session
+from .claims import G
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+A = TypeVar("A", bound="AsyncGuard")
+
+
+class AsyncSession:
+    """A :class:`tenure.Session` for ``async`` code. A thread renews it, so it survives a blocked event loop."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        #: The id of the session, such as ``s42``.
+        self.id = session.id
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    @property
+    def valid_for(self) -> float:
+        """The number of seconds for which the session is guaranteed to last. Zero if it may have ended."""
+        return self._session.valid_for
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the session may have ended. Returns false after ``timeout`` seconds."""
+        await self._session._ended.wait_during_async(lambda: self.valid_for, timeout)
+        return self.valid_for == 0.0
+
+    async def run(self, work: Awaitable[T]) -> T:
+        """Await ``work`` for as long as the session lasts, like :meth:`AsyncGuard.run`."""
+        loss = Lost(f"session {self.id} may have ended", code="lost")
+        return await run_during(lambda: self.valid_for, self._session._ended, work, loss)
+
+    async def close(self) -> None:
+        """End the session."""
+        await in_own_thread(self._session.close)
+
+
+class AsyncGuard:
+    """A :class:`tenure.Guard` for ``async`` code."""
+
+    def __init__(self, guard: Guard) -> None:
+        self._guard = guard
+        self.session = AsyncSession(guard.session)
+        #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
+        self.fence = guard.fence
+        self._right = guard._right
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await in_own_thread(lambda: self._guard.__exit__(*error))
+
+    @property
+    def valid_for(self) -> float:
+        """The number of seconds for which the primitive is guaranteed to be held. Zero if it may be lost."""
+        return self._guard.valid_for
+
+    def check(self) -> None:
+        """Raise :class:`Lost` if the primitive may have been lost."""
+        self._guard.check()
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the primitive is lost or released. Returns false after ``timeout`` seconds."""
+        await self._guard._watched().wait_during_async(self._guard._lease, timeout)
+        return self.valid_for == 0.0
+
+    async def run(self, work: Awaitable[T]) -> T:
+        """Await ``work`` for as long as the primitive is held, and return its result. This releases nothing.
+
+        The work is cancelled 20 ms before the guard expires, or as soon as the cluster reports that the claim has
+        ended. :class:`Lost` is then raised. Work that blocks the event loop or ignores the cancellation may outlast the
+        guard, and so may a frozen process. Only the fencing token protects against these.
+        """
+        loss = Lost(f"{self._guard._title} may be lost, so its work was cancelled", code="lost")
+        try:
+            return await run_during(self._guard._lease, self._guard._watched(), work, loss)
+        except Lost as error:
+            self._guard._knows_of_loss |= error is loss
+            raise
+
+    async def release(self) -> None:
+        """Release the primitive."""
+        await in_own_thread(self._guard.release)
+
+
+def claiming(
+    wrap: Callable[[G], A], claim: Callable[..., G], *args: Any, session: AsyncSession | None, **options: Any
+) -> Acquisition[A]:
+    """Return the request for a blocking claim. Cancelling the request withdraws the claim."""
+    return acquisition(lambda: claim(*args, session=session and session._session, **options), Guard.release, wrap)

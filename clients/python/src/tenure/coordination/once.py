@@ -1,0 +1,134 @@
+"""One-time work: the cluster records one success."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, TypeVar, get_type_hints
+
+from .._forms.fields import decoded, value_of
+from .._forms.results import retyped
+from .._forms.values import dumps
+from .._http.threads import Pool, in_own_thread
+from ..errors import Invalid, NotFound, TenureError
+from ..sessions import Guard
+from .claims import this_process
+from .guards import AsyncGuard
+from .primitive import Primitive
+
+T = TypeVar("T")
+
+
+class Once:
+    """Work that succeeds once in the whole cluster, such as a migration.
+
+    If a process dies after the work but before its success is recorded, another process runs the work again. The work
+    must therefore be safe to repeat.
+    """
+
+    def __init__(self, primitive: Primitive) -> None:
+        self._primitive = primitive
+
+    def run(self, work: Callable[[], T], *, wait: float | None = None, ttl: float = 6.0) -> T:
+        """Call ``work`` unless it has succeeded before, and return the recorded outcome.
+
+        One process runs the work at a time, and the others wait. If it raises an exception, the next caller runs it.
+        The outcome is stored like the result of a task, and may have 64 KiB. :class:`Lost` means that the claim ended
+        during the work, so that the success was not recorded. For the options, see :meth:`tenure.Client.lock`.
+        """
+        outcome = self._outcome_or_guard(wait, ttl)
+        if isinstance(outcome, Guard):
+            with outcome as guard:
+                outcome = _record(guard, work())
+        result: T = _read(outcome, work)
+        return result
+
+    def is_done(self) -> bool:
+        """Return true if a success is recorded."""
+        return self._recorded() is not None
+
+    def outcome(self) -> Any:
+        """Return the recorded outcome. Raises :class:`NotFound` if there is none."""
+        if (outcome := self._recorded()) is None:
+            raise NotFound(f"the once {self._primitive.name!r} has no outcome", code="not-found")
+        return value_of(outcome)
+
+    def forget(self) -> bool:
+        """Delete the outcome, so that the work can be done again. Returns false if there was none."""
+        try:
+            self._primitive.http.send("DELETE", self._primitive.path)
+        except NotFound:
+            return False
+        return True
+
+    def _recorded(self) -> bytes | None:
+        view = self._primitive.first_page()
+        return None if view.get("outcome") is None else decoded(view, "outcome")
+
+    def _outcome_or_guard(self, wait: float | None, ttl: float) -> bytes | Guard:
+        while (outcome := self._recorded()) is None:
+            try:
+                return self._primitive.claim(Guard, this_process(), wait, ttl, None)
+            except TenureError as error:
+                if error.code != "settled":
+                    raise
+        return outcome
+
+
+class AsyncOnce:
+    """A :class:`tenure.Once` for ``async`` code."""
+
+    def __init__(self, once: Once, pool: Pool) -> None:
+        self._once = once
+        self._pool = pool
+
+    async def run(self, work: Callable[[], Awaitable[T]], *, wait: float | None = None, ttl: float = 6.0) -> T:
+        """Await ``work()`` unless it has succeeded before, and return the recorded outcome.
+
+        If the claim is about to be lost, the work is cancelled, and :class:`Lost` is raised.
+        """
+        outcome = await in_own_thread(lambda: self._once._outcome_or_guard(wait, ttl), _release)
+        if isinstance(outcome, Guard):
+            async with AsyncGuard(outcome) as guard:
+                value = await guard.run(work())
+                outcome = await in_own_thread(lambda: _record(guard._guard, value))
+        result: T = _read(outcome, work)
+        return result
+
+    async def is_done(self) -> bool:
+        """Return true if a success is recorded."""
+        return await self._pool.call(self._once.is_done)
+
+    async def outcome(self) -> Any:
+        """Return the recorded outcome. Raises :class:`NotFound` if there is none."""
+        return await self._pool.call(self._once.outcome)
+
+    async def forget(self) -> bool:
+        """Delete the outcome, so that the work can be done again. Returns false if there was none."""
+        return await self._pool.call(self._once.forget)
+
+
+def _record(guard: Guard, value: object) -> bytes:
+    outcome = dumps(value).encode()
+    if len(outcome) > OUTCOME_MAX:
+        message = f"the work was done, but its outcome has {len(outcome)} bytes, and only {OUTCOME_MAX} can be recorded"
+        raise Invalid(message, code="invalid", hint="store the data elsewhere, and return a reference")
+    guard._settle(outcome)
+    return outcome
+
+
+def _read(outcome: bytes, work: Callable[[], object]) -> Any:
+    """Return an outcome with the annotated types. The caller that has run the work gets the same as all others."""
+    wanted: Any = Any
+    with suppress(NameError, TypeError):
+        wanted = get_type_hints(getattr(work, "func", work)).get("return", Any)
+    return retyped(value_of(outcome), wanted)
+
+
+def _release(found: bytes | Guard) -> None:
+    if isinstance(found, Guard):
+        found.release()
+
+
+#: The maximum size of an outcome, in bytes.
+OUTCOME_MAX = 64 * 1024

@@ -1,0 +1,104 @@
+"""The requests that all primitives have in common: claim, read and watch."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from copy import copy
+from dataclasses import dataclass
+from typing import Any
+
+from .._forms.fields import decoded, millis
+from .._http import Transport, escape
+from .._http.polling import PATIENCE, end_of
+from .._http.threads import own_hangup
+from ..errors import Unavailable
+from ..sessions import Session
+from .claims import TURN, Claim, G
+
+
+@dataclass(frozen=True)
+class Holder:
+    """A member of a group, or the leader of an election."""
+
+    #: The id of its session, such as ``s42``.
+    session: str
+    #: The fencing token. A later holder has a greater one.
+    fence: int
+    #: The value that the holder publishes.
+    value: bytes
+
+    @property
+    def text(self) -> str:
+        """The value, decoded as a UTF-8 string."""
+        return self.value.decode()
+
+
+class Primitive:
+    """A lock or another primitive. ``kinds`` is its part of the path, such as ``locks``."""
+
+    def __init__(self, http: Transport, open_session: Callable[[float], Session], kinds: str, name: str) -> None:
+        self.http = http
+        self.path = f"/v1/{kinds}/{escape(name)}"
+        self.name = name
+        self._open_session = open_session
+
+    def claim(
+        self, guard: type[G], fields: Mapping[str, Any], wait: float | None, ttl: float, session: Session | None
+    ) -> G:
+        """Claim the primitive, and return a guard of this class."""
+        return Claim(self.http, self.path, fields, guard, session, lambda: self._open_session(ttl)).take(wait)
+
+    def pinned(self) -> Primitive:
+        """Return the primitive in the present cluster, for requests with a revision: see :meth:`Transport.pinned`."""
+        pinned = copy(self)
+        pinned.http = self.http.pinned()
+        return pinned
+
+    def first_page(self) -> Any:
+        """Return the state with the first holders."""
+        return self.http.send("GET", self.path).json()
+
+    def read(self) -> Any:
+        """Return the state with all holders."""
+        return self._completed(self.first_page())
+
+    def changed(self, revision: int, end: float) -> Any:
+        """Return the state as soon as it has another revision, or ``None`` at the time ``end``."""
+        while (span := min(TURN, end - time.monotonic())) > 0:
+            path = f"{self.path}?after={revision}&wait={millis(span)}ms"
+            patience = min(PATIENCE, end - time.monotonic() + self.http.timeout)
+            view = self.http.send("GET", path, wait=span, timeout=patience, hangup=own_hangup()).json()
+            if view["revision"] != revision:
+                return self._completed(view)
+        return None
+
+    def holder_lists(self, timeout: float | None) -> Iterator[list[Holder]]:
+        """Yield the holders, and then each different list, until none has come for ``timeout`` seconds."""
+        view, shown, end = self.read(), None, 0.0
+        pinned = self.pinned()
+        while view is not None:
+            if (holders := holders_of(view)) != shown:
+                shown = holders
+                yield list(holders)
+                end = end_of(timeout)
+            view = pinned.changed(view["revision"], end)
+
+    def _completed(self, view: Any) -> Any:
+        """Add the holders of the remaining pages. Starts again if the primitive has changed in the meantime."""
+        end = time.monotonic() + PATIENCE
+        while view["more"]:
+            page = self.http.send("GET", f"{self.path}?after_fence={view['holders'][-1]['fence']}").json()
+            if page["revision"] == view["revision"]:
+                view = {**page, "holders": view["holders"] + page["holders"]}
+            elif time.monotonic() < end:
+                view = self.first_page()
+            else:
+                hint = "follow it with `?watch=changes` of the HTTP API"
+                raise Unavailable(f"the {view['right']} changes faster than it can be read", code="busy", hint=hint)
+        return view
+
+
+def holders_of(view: Mapping[str, Any]) -> list[Holder]:
+    """Return the holders in an answer."""
+    return [Holder(holder["session"], holder["fence"], decoded(holder, "value")) for holder in view["holders"]]

@@ -1,0 +1,158 @@
+"""Schedules that are declared in code.
+
+Invariants:
+
+* Only a deployment changes the cluster. Importing a set or starting a worker never does, so an old worker that restarts
+  cannot undo a deployment.
+* A deployment replaces and removes only schedules whose field ``app`` names its application, and those that it adopts.
+* Deployments of one application take turns under a lock. One that was interrupted is completed by running it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+from weakref import WeakSet
+
+from ._forms.fields import check_options, span_of
+from ._submission.describe import call_of
+from ._submission.foreign import ForeignTask, adapt
+from .client import Client
+from .defaults import default_client
+from .errors import Conflict
+from .schedules import Schedule, ScheduleOptions, describe_schedule, with_default_zone
+from .tasks import Call, as_task
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+F = TypeVar("F", bound="Callable[[], object] | ForeignTask")
+
+
+class ScheduleSet:
+    """All schedules of the application ``app``. :meth:`deploy` makes the cluster's schedules match them.
+
+    ::
+
+        schedules = tenure.ScheduleSet("shop")
+        schedules.add("nightly", backup.with_args("/srv"), cron="0 2 * * *")
+    """
+
+    def __init__(self, app: str) -> None:
+        if not isinstance(app, str) or not 0 < len(app.encode()) <= APP_MAX:
+            raise ValueError(f"the name of an application is a string of 1 to {APP_MAX} bytes, not {app!r}")
+        self.app = app
+        self._declared: dict[str, tuple[Call[Any], Mapping[str, Any]]] = {}
+        DECLARED_SETS.add(self)
+
+    def add(
+        self, name: str, task: Call[Any] | Callable[[], object] | ForeignTask | str, **options: Unpack[ScheduleOptions]
+    ) -> None:
+        """Declare a schedule, with the options of :meth:`tenure.Client.schedule`. This sends no request.
+
+        ``task`` is ``function.with_args(…)``, or a function or task type without arguments. Like all names of
+        schedules, ``name`` must be unique in the cluster.
+        """
+        check_options(options, ScheduleOptions)
+        describe_schedule({}, options)
+        if name in self._declared:
+            raise ValueError(f"`{self.app}` declares the schedule `{name}` twice; give each schedule its own name")
+        call = call_of(task, (), {})
+        _kind_of(call)
+        self._declared[name] = call, options
+
+    def periodic(self, name: str | None = None, **options: Unpack[ScheduleOptions]) -> Callable[[F], F]:
+        """Return a decorator that calls :meth:`add`. Put it above ``@tenure.task``. ``name`` defaults to the type."""
+
+        def declare(function: F) -> F:
+            self.add(name or _kind_of(call_of(function, (), {})), function, **options)
+            return function
+
+        return declare
+
+    def deploy(self, client: Client | None = None, *, adopt: bool = False, dry_run: bool = False) -> Deployment:
+        """Add or replace the declared schedules, and remove the application's schedules that are not declared.
+
+        If a declared name belongs to another application or to a schedule that was made by hand, this raises
+        :class:`Conflict` and changes nothing. ``adopt`` takes over the ones that were made by hand. ``dry_run`` only
+        returns what would happen. A paused schedule stays paused. This needs cluster version 10.
+        """
+        client = client or default_client()
+        wanted = self._described(client)
+        if dry_run:
+            return self._plan(client, adopt)
+        with client.lock(f"{self.app}#schedules", wait=LOCK_WAIT) as guard:
+            plan = self._plan(client, adopt)
+            # Removals come last, so that a definition which the cluster rejects leaves no work unscheduled.
+            for name, new in wanted.items():
+                guard.check()
+                client.schedules._set(name, new)
+            for name in plan.removed:
+                guard.check()
+                client.schedules.remove(name)
+        return plan
+
+    def differences(self, client: Client | None = None) -> list[str]:
+        """Describe each schedule that the cluster lacks, has in addition, or runs with another task type or timing."""
+        found = {one.name: one for one in (client or default_client()).schedules.list() if one.app == self.app}
+        lines = [f"`{name}` is deployed, but not declared" for name in found if name not in self._declared]
+        for name, (call, options) in self._declared.items():
+            if name not in found:
+                lines.append(f"`{name}` is declared, but not deployed")
+            elif not _matches(found[name], call, options):
+                lines.append(f"`{name}` is deployed with another task type or timing")
+        return sorted(lines)
+
+    def _described(self, client: Client) -> dict[str, dict[str, Any]]:
+        described = (
+            client._describe_schedule((name, call), {**given}) for name, (call, given) in self._declared.items()
+        )
+        return {name: {**new, "app": self.app} for name, new in described}
+
+    def _plan(self, client: Client, adopt: bool) -> Deployment:
+        owners = {schedule.name: schedule.app for schedule in client.schedules.list()}
+        for name in sorted(owners.keys() & self._declared.keys()):
+            if owners[name] is None and not adopt:
+                hint = "rename the declared schedule, or take this one over with `--adopt` or `adopt=True`"
+                raise Conflict(f"the schedule `{name}` was made or replaced by hand", code="conflict", hint=hint)
+            if owners[name] not in (None, self.app):
+                message = f"the schedule `{name}` belongs to the application `{owners[name]}`"
+                raise Conflict(message, code="conflict", hint="rename the declared schedule, or remove the other one")
+        return Deployment(
+            added=tuple(sorted(self._declared.keys() - owners.keys())),
+            replaced=tuple(sorted(self._declared.keys() & owners.keys())),
+            removed=tuple(name for name, app in owners.items() if app == self.app and name not in self._declared),
+        )
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """The names of the schedules that :meth:`ScheduleSet.deploy` has affected."""
+
+    added: tuple[str, ...]
+    #: The schedules that existed before. Their definitions may be unchanged.
+    replaced: tuple[str, ...]
+    removed: tuple[str, ...]
+
+
+def _kind_of(call: Call[Any]) -> str:
+    if isinstance(call.kind, str):
+        return call.kind
+    return (adapted.function if (adapted := adapt(call.kind)) else as_task(call.kind)).kind
+
+
+def _matches(schedule: Schedule, call: Call[Any], options: Mapping[str, Any]) -> bool:
+    new = describe_schedule({}, with_default_zone(call, options))
+    declared = _kind_of(call), new.get("cron"), new.get("zone"), span_of(new.get("every_ms"))
+    return declared == (schedule.kind, schedule.cron, schedule.tz, schedule.every)
+
+
+#: The sets of this process.
+DECLARED_SETS: WeakSet[ScheduleSet] = WeakSet()
+
+#: The maximum length of the name of an application, in bytes.
+APP_MAX = 256
+
+#: Time in seconds for which a deployment waits for another one.
+LOCK_WAIT = 60.0

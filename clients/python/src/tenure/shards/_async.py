@@ -1,0 +1,169 @@
+"""Shards for ``async`` code."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TYPE_CHECKING, Any
+
+from .._base.leases import run_during
+from .._http.polling import end_of
+from .._http.threads import Acquisition, Pool, acquisition, each_in_own_thread, in_own_thread, own_hangup
+from ..errors import Lost
+from ._membership import ShardMembership
+from ._set import ShardHolder, Shards
+from ._shard import Shard
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class AsyncShards:
+    """A set of :class:`tenure.Shards` for ``async`` code."""
+
+    def __init__(self, shards: Shards, pool: Pool) -> None:
+        self._shards = shards
+        self._pool = pool
+        self.name = shards.name
+        self.count = shards.count
+
+    def shard_of(self, key: str | bytes) -> int:
+        """Return the shard for a key."""
+        return self._shards.shard_of(key)
+
+    def join(self, value: str = "", *, ttl: float = 6.0) -> Acquisition[AsyncShardMembership]:
+        """Join the set. Other clients can read ``value``."""
+        return acquisition(lambda: self._shards.join(value, ttl=ttl), ShardMembership.leave, AsyncShardMembership)
+
+    async def holders(self) -> dict[int, ShardHolder]:
+        """Return the holder of each shard that is currently held."""
+        return await self._pool.call(self._shards.holders)
+
+    def watch(self, *, timeout: float | None = None) -> AsyncIterator[dict[int, ShardHolder]]:
+        """Yield the current holders, and then the new holders after each change. Brief states may be skipped."""
+        return each_in_own_thread(self._shards.watch(timeout=timeout))
+
+
+class AsyncShardMembership:
+    """A :class:`tenure.ShardMembership` for ``async`` code. Iterate over it to receive each shard that is granted."""
+
+    def __init__(self, member: ShardMembership) -> None:
+        self._member = member
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        await in_own_thread(lambda: self._member.__exit__(*error))
+
+    async def __aiter__(self) -> AsyncIterator[AsyncShard]:
+        while shard := await self.next():
+            yield shard
+
+    async def next(self, timeout: float | None = None) -> AsyncShard | None:
+        """Wait for the next shard, which you must release. Returns ``None`` after the timeout or :meth:`leave`."""
+        shard = await in_own_thread(lambda: self._next(end_of(timeout)), _release)
+        return AsyncShard(shard) if shard else None
+
+    def _next(self, end: float) -> Shard | None:
+        while True:
+            own_hangup()
+            left = end - time.monotonic()
+            shard = self._member.next(max(0.0, min(left, TURN)))
+            if shard or left <= TURN or self._member._is_leaving:
+                return shard
+
+    async def run(self, work: Callable[[AsyncShard], Awaitable[object]]) -> None:
+        """Await ``work`` for each shard concurrently, and release the shard when ``work`` returns.
+
+        This continues until you call :meth:`leave`, the membership is lost, or ``work`` raises an error. The method
+        then revokes all shards, waits for their work, and raises the loss or the first error, if any. The work of a
+        shard is cancelled if the shard is about to be lost, or if this coroutine is cancelled.
+        """
+        errors: list[Exception] = []
+        tasks: set[asyncio.Task[None]] = set()
+
+        async def hold(shard: AsyncShard) -> None:
+            loss = Lost(f"shard {shard.number} may be lost, so its work was cancelled", code="lost")
+            try:
+                await run_during(lambda: shard.valid_for, shard._shard._ended, work(shard), loss)
+            except Exception as error:
+                errors.append(error)
+                await self.leave(0)
+
+        def start(shard: AsyncShard) -> None:
+            task = asyncio.ensure_future(hold(shard))
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
+            task.add_done_callback(lambda _: shard.release())  # Also if the task is cancelled before it begins.
+
+        try:
+            async for shard in self:
+                start(shard)
+        except asyncio.CancelledError:
+            for task in tasks:
+                task.cancel()
+            raise
+        finally:
+            await asyncio.gather(self.leave(0), *tasks, return_exceptions=True)
+        if errors:
+            raise errors[0]
+        await self.leave()
+        self._member._check()
+
+    async def leave(self, timeout: float | None = None) -> bool:
+        """Revoke all shards, and wait until they are released or lost. Returns false after ``timeout`` seconds."""
+        return await in_own_thread(lambda: self._member.leave(timeout))
+
+
+class AsyncShard:
+    """A :class:`tenure.Shard` for ``async`` code."""
+
+    def __init__(self, shard: Shard) -> None:
+        self._shard = shard
+        self.number = shard.number
+        self.fence = shard.fence
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *error: Any) -> None:
+        self._shard.__exit__(*error)
+
+    @property
+    def valid_for(self) -> float:
+        """The number of seconds for which the shard is guaranteed to be held. Stays zero once it may be lost."""
+        return self._shard.valid_for
+
+    @property
+    def is_revoked(self) -> bool:
+        """True if work on the shard must stop. Unless it is lost, you can still save work with its fencing token."""
+        return self._shard.is_revoked
+
+    def check(self) -> None:
+        """Raise :class:`Lost` if the shard may be lost."""
+        self._shard.check()
+
+    async def wait_revoked(self, timeout: float | None = None) -> bool:
+        """Wait until the shard is revoked or lost. Returns false after ``timeout`` seconds."""
+        await self._shard._revoked.wait_during_async(self._shard._member._valid_for, timeout)
+        return self.is_revoked
+
+    async def wait_lost(self, timeout: float | None = None) -> bool:
+        """Wait until the shard is lost or released. Returns false after ``timeout`` seconds."""
+        await self._shard._ended.wait_during_async(self._shard._member._valid_for, timeout)
+        return self.valid_for == 0.0
+
+    def release(self) -> None:
+        """Tell the cluster, in the background, that work on the shard has stopped."""
+        self._shard.release()
+
+
+def _release(shard: Shard | None) -> None:
+    if shard:
+        shard.release()
+
+
+#: Time in seconds after which a wait for a shard notices that its coroutine was cancelled.
+TURN = 1.0

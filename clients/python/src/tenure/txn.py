@@ -1,0 +1,86 @@
+"""The conditions and steps of :meth:`tenure.Kv.txn`.
+
+::
+
+    client.kv.txn(when=[txn.held(guard)], then=[txn.put("stock/apple", "41"), txn.delete("orders/7")])
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ._forms.fields import encoded, millis
+
+if TYPE_CHECKING:
+    from datetime import timedelta
+
+    from .coordination.guards import AsyncGuard, AsyncSession
+    from .sessions import Guard, Session
+
+
+@dataclass(frozen=True)
+class Condition:
+    """A condition of a transaction."""
+
+    _fields: Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class Operation:
+    """A step of a transaction. It sees the writes of the steps before it."""
+
+    _fields: Mapping[str, Any]
+
+
+def held(guard: Guard | AsyncGuard) -> Condition:
+    """Require that the guard's lock or other primitive is still held with its fencing token."""
+    return Condition({"held": guard._right, "fence": guard.fence})
+
+
+def alive(session: Session | AsyncSession) -> Condition:
+    """Require that a session has not ended."""
+    return Condition({"session": session.id})
+
+
+def at_revision(key: str, revision: int) -> Condition:
+    """Require that a key was last written at this revision."""
+    return Condition({"key": key, "revision": revision})
+
+
+def equals(key: str, value: str | bytes) -> Condition:
+    """Require that a key has this value."""
+    return Condition({"key": key, **_value(value)})
+
+
+def absent(key: str) -> Condition:
+    """Require that a key does not exist."""
+    return Condition({"key": key, "absent": True})
+
+
+def present(key: str) -> Condition:
+    """Require that a key exists."""
+    return Condition({"key": key, "present": True})
+
+
+def get(key: str) -> Operation:
+    """Read a key into :attr:`tenure.TxnResult.values`."""
+    return Operation({"get": key})
+
+
+def put(
+    key: str, value: str | bytes, *, session: Session | AsyncSession | None = None, ttl: float | timedelta | None = None
+) -> Operation:
+    """Set a key. It is removed when its ``session`` ends, or after ``ttl`` seconds."""
+    owner = {"session": session.id} if session else {}
+    return Operation({"put": key, **_value(value), **owner, **({} if ttl is None else {"ttl_ms": millis(ttl)})})
+
+
+def delete(key: str) -> Operation:
+    """Remove a key, if it exists."""
+    return Operation({"delete": key})
+
+
+def _value(value: str | bytes) -> dict[str, str]:
+    return encoded(value.encode() if isinstance(value, str) else value, "value")
