@@ -1,4 +1,4 @@
-"""``python -m tenure worker MODULE``: run the tasks of a module."""
+"""``python -m tenure worker MODULE``: run the tasks of a module, by default in the threads of one process."""
 
 from __future__ import annotations
 
@@ -9,6 +9,9 @@ from ._worker import command
 
 DESCRIPTION = """\
 Run the @tenure.task functions of the given modules, until SIGTERM or Ctrl-C.
+
+Without --processes, all tasks share one process. `tenure worker MODULE` takes the
+same options, but by default gives each task a process of its own.
 
 examples:
   python -m tenure worker jobs.py --processes auto    one process per CPU core

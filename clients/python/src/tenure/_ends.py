@@ -41,6 +41,16 @@ class Ends:
     def __init__(self, http: Transport) -> None:
         self.http = http
         self._watcher = PerProcess(lambda: _Watcher(http))
+        self._pinned: Ends | None = None
+
+    def pinned(self) -> Ends:
+        """Return the ends for tasks of the present cluster: see :meth:`Transport.pinned`."""
+        http, pinned = self.http.pinned(), self._pinned
+        if http is self.http:
+            return self
+        if pinned is None or pinned.http is not http:
+            pinned = self._pinned = Ends(http)
+        return pinned
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
         """Wait for these tasks. A future that is cancelled is forgotten."""

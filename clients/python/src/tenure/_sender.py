@@ -21,6 +21,7 @@ from ._fork import OwnFuture, process
 from ._http.parent import parent_header
 from ._http.polling import PATIENCE
 from ._submission.hooks import tell_submitted
+from ._submission.unserved import Unserved
 from .attempts import Wait
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
 from .submitted import Task
@@ -31,9 +32,10 @@ T = TypeVar("T")
 class TaskFuture(OwnFuture[T]):
     """The future of a task. Only the cluster knows if it has begun, so ``cancel`` and ``running`` ask it."""
 
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: Sender, kind: str) -> None:
         super().__init__()
         self._sender = sender
+        self._kind = kind
         self._parent = parent_header()
         #: The id of the task, as soon as it is recorded.
         self._id: str | None = None
@@ -99,7 +101,10 @@ class Sender:
     """The tasks that one process has given to an executor."""
 
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
+        self._for_new = ends
+        #: The ends and the transport for the tasks that are recorded, pinned to their cluster.
         self._ends = ends
+        self._unserved = Unserved()
         self._on_end = on_end
         self._is_forked = is_forked
         self._process = process()
@@ -138,7 +143,7 @@ class Sender:
             if not self._new:  # Otherwise the thread is awake.
                 self.start()
                 self._changed.notify_all()
-            future: TaskFuture[Any] = TaskFuture(self)
+            future: TaskFuture[Any] = TaskFuture(self, new["kind"])
             self._new.append((future, new))
             self._open[future] = None
         return future
@@ -249,17 +254,28 @@ class Sender:
             with self._changed:
                 self._batch = {}
                 self._changed.notify_all()
-                while not (self._new or self._received or (self._is_closed and not self._open)):
+                if not (self._new or self._received or self._is_finished()):
                     self._changed.wait(RELEASE_DELAY_MAX)
-                if not self._new and not self._received:
+                if self._new or self._received:
+                    self._changed.wait_for(lambda: self._new, self._acknowledge_at - time.monotonic())
+                    self._batch = self._take()
+                elif self._is_finished():
                     break
-                self._changed.wait_for(lambda: self._new, self._acknowledge_at - time.monotonic())
-                self._batch = self._take()
             self._submit(self._batch)
             self._send_acknowledgements()
+            if self._unserved.is_due():
+                self._unserved.check(self._ends.http, self._oldest_tasks())
         atexit.unregister(self._flush)
         if self._on_end is not None:
             self._on_end()
+
+    def _is_finished(self) -> bool:
+        return self._is_closed and not self._open
+
+    def _oldest_tasks(self) -> dict[str, str]:
+        """Return the id of the oldest unfinished task of each kind."""
+        with self._changed:
+            return {future._kind: future._id for future in reversed(self._open) if future._id is not None}
 
     def _send_acknowledgements(self) -> None:
         with self._changed:
@@ -308,11 +324,12 @@ class Sender:
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
-        http, begin = self._ends.http, time.monotonic()
+        http, begin = self._for_new.http, time.monotonic()
         while batch:
             body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
             try:
                 reply = http.send("POST", "/v1/tasks:batch", body, headers=parent, repeatable=True, timeout=PATIENCE)
+                self._pin()
                 futures = {recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)}
                 for id, future in futures.items():
                     tell_submitted(batch[future], id)
@@ -326,6 +343,15 @@ class Sender:
                 for future in unwanted:
                     future._drop()
         return None
+
+    def _pin(self) -> None:
+        """Use the cluster that has just answered. If it is a new one, the old results need no acknowledgement."""
+        ends = self._for_new.pinned()
+        if ends is not self._ends:
+            with self._changed:
+                self._ends = ends
+                self._received.clear()
+                self._refused.clear()
 
     def _refuse(self, batch: dict[TaskFuture[Any], dict[str, Any]], error: Exception) -> None:
         if isinstance(error, Unavailable) or len(batch) == 1:

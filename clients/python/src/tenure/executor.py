@@ -24,12 +24,13 @@ T = TypeVar("T")
 
 
 class Executor(BaseExecutor):
-    """An executor that runs :func:`tenure.task` functions on workers (``python -m tenure worker MODULE``).
+    """An executor that runs :func:`tenure.task` functions on workers (``tenure worker MODULE``).
 
     ``with tenure.Executor() as ex: ex.map(f, xs)`` yields each result exactly once, even if nodes or workers die. A
     function that fails is retried; see ``retries`` in :func:`tenure.task`. If it fails permanently, its future raises
     :class:`tenure.TaskFailed`. You can cancel a future until a worker has received its task. The executor's options are
-    the same as for :func:`tenure.task`, and apply to every task.
+    the same as for :func:`tenure.task`, and apply to every task. If no worker can run a task, the executor logs a
+    warning after a few seconds, and keeps waiting.
 
     After a ``fork``, both processes can submit tasks. A future belongs to the process that created it, and a shutdown
     affects only the calling process. If you drop an executor without shutting it down, it still completes its futures,

@@ -86,7 +86,7 @@ class Worker:
     def run(self) -> None:
         """Run tasks until :meth:`stop` is called.
 
-        In the main thread, SIGTERM and Ctrl-C call :meth:`stop`, unless the application has installed its own handlers.
+        In the main thread, SIGTERM, SIGHUP and Ctrl-C call :meth:`stop`, unless the application handles them itself.
         """
         if modules.is_loading:
             raise RuntimeError('child processes import this module; run the worker under `if __name__ == "__main__":`')

@@ -17,8 +17,12 @@ from typing import Any
 
 from .._base.tokens import Hidden, masked
 from ..errors import TenureError
+from .dev import Dev, newest_dev
 
 DEFAULT_NODE = "127.0.0.1:7480"
+
+#: The variable in which ``tenure worker --context`` passes the name on to its processes.
+WORKER_CONTEXT = "TENURE_WORKER_CONTEXT"
 
 
 @dataclass(frozen=True)
@@ -33,6 +37,10 @@ class Place:
     authority_file: Path | None = None
     #: True if nothing names a cluster, so that ``nodes`` has only the default address.
     is_guess: bool = False
+    #: The directory with the files of ``tenure dev``, if the application has named no cluster.
+    dev_directory: str | None = None
+    #: The ``tenure dev`` that has these nodes.
+    dev: Dev | None = None
 
     def __repr__(self) -> str:
         return f"Place({', '.join(self.nodes)})"
@@ -40,13 +48,14 @@ class Place:
     def packed(self) -> tuple[Any, ...]:
         """Return plain data for a message to another process."""
         token, file = self.token and self.token.encode(), self.authority_file and str(self.authority_file)
-        return self.nodes, token, self.authority, file
+        return self.nodes, token, self.authority, file, self.dev and (self.dev_directory, *self.dev)
 
     @staticmethod
     def unpacked(fields: Sequence[Any]) -> Place:
         """Return the place for a result of :meth:`packed`."""
-        nodes, token, authority, file = fields
-        return Place(nodes, token and Hidden(token.decode()), authority, file and Path(file))
+        nodes, token, authority, file, dev = fields
+        local = {"dev_directory": dev[0], "dev": Dev(*dev[1:])} if dev else {}
+        return Place(nodes, token and Hidden(token.decode()), authority, file and Path(file), **local)
 
 
 def find(
@@ -68,6 +77,7 @@ def find(
 
 def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, context: str | None) -> Place:
     listed = _listed(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
+    context = context or (os.environ.get(WORKER_CONTEXT) if nodes is None else None)
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
         raise _unusable(
@@ -75,14 +85,19 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
             "create one with `tenure token new worker --role submitter > worker.token`, "
             "and save a context with --token-file and --ca",
         )
-    listed = listed or _listed(saved.get("nodes", ())) or _local()
+    listed = listed or _listed(saved.get("nodes", ()))
+    directory = None if listed else str(_folder("XDG_STATE_HOME", ".local/state").absolute())
+    dev = newest_dev(directory) if directory else None
+    listed = dev.nodes if dev else listed
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
     token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))
     ca = ca or os.environ.get("TENURE_CA")
     file = _path(ca).absolute() if ca else _own_file(saved.get("authority_file"))
     authority = _read(file) if ca and file else saved.get("authority")
-    return Place(listed or (DEFAULT_NODE,), token, authority, file, is_guess=not listed)
+    return Place(
+        listed or (DEFAULT_NODE,), token, authority, file, is_guess=not listed, dev_directory=directory, dev=dev
+    )
 
 
 def _token(text: str | None) -> Hidden | None:
@@ -116,29 +131,6 @@ def _address(word: str) -> str:
     if word.startswith("unix:"):
         return "unix:" + os.path.expanduser(word[len("unix:") :])
     return word[len("http://") :] if word.startswith("http://") else word
-
-
-def _local() -> tuple[str, ...]:
-    """Return the nodes of the newest cluster on this machine. Those that still run come first."""
-    found: list[tuple[bool, float, tuple[str, ...]]] = []
-    for path in _folder("XDG_STATE_HOME", ".local/state").glob("context-*.json"):
-        try:
-            text, written = path.read_text("utf-8"), path.stat().st_mtime
-            about = json.loads(text)
-            found.append((_runs(int(about["pid"])), written, _listed(about["nodes"])))
-        except (OSError, ValueError, KeyError, TypeError):
-            continue  # The cluster has just ended, or the power failed while the file was written.
-    return max(found)[2] if found else ()
-
-
-def _runs(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except OSError:
-        pass  # It belongs to another user.
-    return True
 
 
 def _saved(name: str | None) -> Mapping[str, Any]:

@@ -5,6 +5,7 @@ A request that may have been executed is sent again only if it is safe to repeat
 
 from __future__ import annotations
 
+import copy
 import http.client
 import ipaddress
 import json
@@ -17,6 +18,7 @@ import time
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote
@@ -29,6 +31,7 @@ from .._fork import PerProcess, process
 from .._forms.names import without_names
 from ..errors import TenureError, Unavailable, of_problem
 from . import proxies
+from .dev import Follower, OtherCluster
 from .exchange import exchange
 from .find import Place
 from .line import Line
@@ -151,16 +154,45 @@ class Transport:
         self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
         self._is_closed = False
+        self._follower = Follower(place.dev_directory, place.dev) if place.dev_directory else None
+        #: The last result of :meth:`pinned`. It shares the connections and the follower.
+        self._pinned: Transport | None = None
+        self._is_pinned = False
+        #: The cluster to which this transport is pinned.
+        self._cluster_id: str | None = None
 
     @property
     def place(self) -> Place:
-        return (Transport.test_place if self.is_default else None) or self._place
+        if self.is_default and Transport.test_place:
+            return Transport.test_place
+        if self._follower and (dev := self._follower.dev) and dev != self._place.dev:
+            self._place = replace(self._place, nodes=dev.nodes, dev=dev, is_guess=False)
+        return self._place
+
+    def pinned(self) -> Transport:
+        """Return the transport for a handle that holds an id of the present cluster, such as a task or a session.
+
+        If ``tenure dev`` restarts as another cluster, this transport moves on to it, but the pinned one raises
+        :class:`OtherCluster`. For a cluster that the application has named, both are the same.
+        """
+        if not self._follower or not self.place.dev or self._is_pinned or (self.is_default and Transport.test_place):
+            return self
+        id, pinned = self._follower.cluster_id(), self._pinned
+        if pinned is None or pinned._cluster_id not in (None, id):
+            pinned = self._pinned = copy.copy(self)
+            pinned._is_pinned, pinned._pinned = True, None
+        # Without an id, the first request determines the cluster.
+        pinned._cluster_id = pinned._cluster_id or id
+        pinned.has_answered |= self.has_answered
+        return pinned
 
     def close(self) -> None:
         """Close the connections that nobody uses, and later the others."""
         own = self._connections.get()
         with own.lock:
             self._is_closed = True
+            if self._pinned is not None:
+                self._pinned._is_closed = True
             _close_all(own.idle, process())
 
     def check_guards(self) -> None:
@@ -193,7 +225,6 @@ class Transport:
         With ``node`` or ``brief``, or if the settings seem wrong, it fails after about a second without any contact.
         """
         repeatable = method == "GET" if repeatable is None else repeatable
-        nodes = (node,) if node else self.place.nodes
         end = time.monotonic() + (self.timeout if timeout is None else timeout) + wait
         failure: TenureError | None = None
         # The refusal of a later try must not hide that an earlier one may have worked.
@@ -205,6 +236,8 @@ class Transport:
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
         while True:
+            is_right_cluster = self._follow_dev(end)
+            nodes = (node,) if node else self.place.nodes
             reached = may_return = False
             begin = 0 if node else self._first if first is None else first
             for step in range(len(nodes)):
@@ -214,6 +247,8 @@ class Transport:
                     break
                 span = _share(left, wait, len(nodes)) if repeatable else left
                 try:
+                    if not is_right_cluster:
+                        raise Unreached("`tenure dev` has ended", sent=False)
                     if not repeatable and len(nodes) > 1 and self._answering != nodes[place]:
                         self._probe(nodes[place], min(left / 2, SHARE_MAX), hangup)
                         span = max(end - time.monotonic(), 0.001)
@@ -264,6 +299,29 @@ class Transport:
             page = self.send("GET", f"{path}?after={escape(after)}").json()
             yield from page[field]
             after = page.get("next")
+
+    def _follow_dev(self, end: float) -> bool:
+        """Find ``tenure dev`` again if it has restarted. Returns false if a pinned request must wait for that."""
+        follower = self._follower
+        # A node at the default address is no `tenure dev`, and a client stays with it.
+        if not follower or (self.has_answered and not follower.dev) or (self.is_default and Transport.test_place):
+            return True
+        id = follower.refresh(lambda nodes: self._ask_for_cluster_id(nodes, end))
+        if not self._is_pinned:
+            return True
+        self._cluster_id = self._cluster_id or id
+        if id not in (None, self._cluster_id):
+            raise OtherCluster
+        return id == self._cluster_id
+
+    def _ask_for_cluster_id(self, nodes: tuple[str, ...], end: float) -> str | None:
+        for node in nodes:
+            span = max(SHARE_MIN, min(SHARE_MAX, (end - time.monotonic()) / (2 * len(nodes))))
+            with suppress(Unreached, TenureError, KeyError, TypeError):
+                id = str(self._ask(node, "GET", "/v1/status", None, {}, span, 0.0, Hangup()).json()["cluster_id"])
+                if id.strip("0-"):  # All digits are zero until the node has joined its cluster.
+                    return id
+        return None
 
     def _probe(self, node: str, span: float, hangup: Hangup) -> None:
         """Raise ``Unreached`` unless a node shows a sign of life, before it gets a request that cannot be repeated.

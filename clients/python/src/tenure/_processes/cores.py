@@ -16,6 +16,16 @@ def cores() -> int:
     return min([visible, *quotas(Path("/"))])
 
 
+def thread_limits(processes: int) -> dict[str, str]:
+    """Return the variables that divide the cores among the numeric libraries of so many processes.
+
+    OpenBLAS, MKL, BLIS, numexpr, PyTorch and Arrow all read OpenMP's variable. Their own variables take precedence, so
+    they are left to the application.
+    """
+    share = str(max(1, cores() // processes))
+    return dict.fromkeys((THREADS, "VECLIB_MAXIMUM_THREADS", "POLARS_MAX_THREADS"), share)
+
+
 def quotas(root: Path) -> Iterator[int]:
     """Yield the quotas of the control group of this process and of the groups above it, in whole processors."""
     with suppress(OSError, ValueError):
@@ -34,3 +44,7 @@ def quotas(root: Path) -> Iterator[int]:
                     quota, period = (int(word) for file in files for word in (mount / group / file).read_text().split())
                     if quota > 0 and period > 0:
                         yield math.ceil(quota / period)
+
+
+#: The variable with OpenMP's number of threads.
+THREADS = "OMP_NUM_THREADS"

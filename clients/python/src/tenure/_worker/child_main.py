@@ -19,8 +19,22 @@ from .._processes.marks import marked, set_mark
 from ..errors import Stopped
 from . import capture, modules, programs, signals
 from .job import Job
-from .messages import Alive, Broken, Channel, Interrupt, Leftovers, Memory, Message, Outcome, Ping, Setup, Start
+from .messages import (
+    Alive,
+    Broken,
+    Channel,
+    Interrupt,
+    Leftovers,
+    Memory,
+    Message,
+    Outcome,
+    Ping,
+    Setup,
+    Sources,
+    Start,
+)
 from .runner import Runner
+from .sources import Imports
 from .work import Work, raise_stopped
 
 
@@ -39,12 +53,14 @@ def main(descriptor: int) -> None:
     if setup.is_alone:
         faulthandler.enable()  # Other functions would go on while it writes.
     sys.path[:], sys.argv[:] = setup.path, setup.argv
+    imports = Imports(setup.modules)
     try:
-        _ProcessRunner(channel, modules.load(setup.modules), orders, setup).run()
-    except modules.Unusable as error:
-        channel.send(Broken(str(error)))
-    except BaseException:
-        channel.send(Broken(traceback.format_exc()))
+        named = modules.load(setup.modules)
+        channel.send(Sources(imports.new_files()))
+        _ProcessRunner(channel, named, orders, setup, imports).run()
+    except BaseException as error:
+        reason = str(error) if isinstance(error, modules.Unusable) else traceback.format_exc()
+        channel.send(Sources(imports.files_after(error)), Broken(reason))
 
 
 class _ProcessRunner(Runner):
@@ -52,10 +68,13 @@ class _ProcessRunner(Runner):
 
     owns_process = True
 
-    def __init__(self, channel: Channel, named: list[ModuleType], orders: list[Message], setup: Setup) -> None:
+    def __init__(
+        self, channel: Channel, named: list[ModuleType], orders: list[Message], setup: Setup, imports: Imports
+    ) -> None:
         super().__init__(channel, {}, setup.async_max, setup.children)
         self._named = named
         self._setup = setup
+        self._imports = imports
         #: The messages that have come with the setup.
         self._orders = orders
         self._has_gpus = False
@@ -67,6 +86,7 @@ class _ProcessRunner(Runner):
         # A hook may have imported some.
         self._functions = modules.find(self._named, kinds, takes_all=takes_all, note=self._notes.append)
         capture.add_logging()
+        self._name_imports()
         programs.follow()
         if signal.getsignal(signal.SIGUSR1) == signal.SIG_DFL:
             signal.signal(signal.SIGUSR1, self._on_interrupt)
@@ -111,12 +131,17 @@ class _ProcessRunner(Runner):
             loop.loop.call_soon_threadsafe(self.channel.send, Alive(list(jobs)))
 
     def end(self, outcome: Outcome) -> None:
+        self._name_imports()  # A function may import modules when it runs.
         if self._has_gpus and (mark := self._setup.mark):
             _mark_new_programs(mark)
             if any(marked(mark + 1)):
                 threading.Thread(target=self._leave, args=(outcome,), name="tenure-leave", daemon=True).start()
                 return
         self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
+
+    def _name_imports(self) -> None:
+        if files := self._imports.new_files():
+            self.channel.send(Sources(files))
 
     def _leave(self, outcome: Outcome) -> None:
         """Send the last outcome, and limit the exit that the supervisor then orders, which may wait for the programs.

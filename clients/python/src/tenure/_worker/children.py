@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
+from .._processes.cores import THREADS
 from .._processes.lifeline import Tied
 from .._processes.marks import Janitor, give_mark
 from .._processes.runtimes import advise_memory, environment_with
@@ -150,14 +151,22 @@ class ChildThread(Child):
 
 
 class ChildProcess(Child):
-    """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS."""
+    """Runs functions in a new interpreter. A fork would copy the threads' locks, and is not safe on macOS.
 
-    def __init__(self, setup: Setup, listener: Listener, env: Mapping[str, str] | None) -> None:
+    ``env`` has the variables for the resources of its attempts. ``limits`` are defaults for the threads of libraries,
+    which apply unless the user or the resources have set that number.
+    """
+
+    def __init__(
+        self, setup: Setup, listener: Listener, env: Mapping[str, str] | None, limits: Mapping[str, str]
+    ) -> None:
         ours, theirs = socket.socketpair()
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
         command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2]), str(theirs.fileno())]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
         variables = environment_with(env) if env else None
+        if limits and THREADS not in (inherited := variables or os.environ):
+            variables = {**limits, **inherited}
         with theirs:
             try:
                 self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], env=variables, **pipes)

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import decimal
-from collections.abc import Awaitable
+import sys
+from collections.abc import Awaitable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import Context, copy_context
+from typing import Any
 
 
 def await_hook(hook: Awaitable[object], loop: asyncio.AbstractEventLoop) -> None:
@@ -24,3 +27,29 @@ def copy_for_attempt(context: Context) -> Context:
     copy = context.copy()
     copy.run(lambda: decimal.setcontext(decimal.getcontext().copy()))
     return copy
+
+
+def own_flask_context() -> AbstractContextManager[None]:
+    """Return a context manager that gives an attempt its own application context, if it has inherited one of Flask.
+
+    Flask-SQLAlchemy keeps one session for each application context, so attempts would commit each other's changes.
+    """
+    flask = sys.modules.get("flask")
+    has_context = getattr(flask, "has_app_context", None)
+    return _flask_context(flask) if has_context and has_context() else nullcontext()
+
+
+@contextmanager
+def _flask_context(flask: Any) -> Iterator[None]:
+    """Push a context whose ``g`` borrows the values of the inherited one. The teardown must not close those."""
+    borrowed = dict(vars(flask.g._get_current_object()))
+    with flask.current_app.app_context() as context:
+        values = vars(context.g)
+        for name, value in borrowed.items():
+            values.setdefault(name, value)
+        try:
+            yield
+        finally:
+            for name, value in borrowed.items():
+                if name in values and values[name] is value:
+                    del values[name]

@@ -27,6 +27,7 @@ from ..attempts import Attempt, Settling
 from ..errors import Fatal, NotJson
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
+from .context import own_flask_context
 from .messages import Done, Failed, Outcome, Start, Suspension
 from .work import Work
 
@@ -53,7 +54,7 @@ class Job:
         CURRENT.set(self.attempt)
         try:
             output = b""
-            with around(self.attempt), self._until_suspended():
+            with own_flask_context(), around(self.attempt), self._until_suspended():
                 call = self._bound()
                 with ending_children():
                     try:
@@ -77,12 +78,13 @@ class Job:
         CURRENT.set(self.attempt)
         try:
             output = b""
-            async with around_async(self.attempt):
-                with self._until_suspended():
-                    call = self._bound()
-                    with ending_children():
-                        result = await self.state.steps.run_async(call())
-                    output, self.state.result = output_of(self.attempt, result), result
+            with own_flask_context():
+                async with around_async(self.attempt):
+                    with self._until_suspended():
+                        call = self._bound()
+                        with ending_children():
+                            result = await self.state.steps.run_async(call())
+                        output, self.state.result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
             if self.state.steps.workflow is not None:

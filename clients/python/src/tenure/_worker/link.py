@@ -25,7 +25,8 @@ class Link:
     """A registration at any node. Threads can share it."""
 
     def __init__(self, http: Transport, description: dict[str, Any]) -> None:
-        self._http = http
+        #: The transport. From the registration on, it is pinned to the cluster.
+        self.http = http
         self._description = description
         # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
@@ -37,6 +38,7 @@ class Link:
             # A node of release 0.3.0 knows only these fields.
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
+        self.http = http.pinned()
         #: A time before the registration.
         self.registered_at = reply.asked
         #: The answer of the present node, which says what it supports.
@@ -70,7 +72,7 @@ class Link:
 
     def place(self) -> Place:
         """Return the cluster, with the present node first."""
-        place = self._http.place
+        place = self.http.place
         return replace(place, nodes=(self.node, *(node for node in place.nodes if node != self.node)))
 
     def is_pending(self, task: str) -> bool:
@@ -80,7 +82,7 @@ class Link:
     def read_task(self, task: str) -> dict[str, Any]:
         """Return the fields of a task, or none if the present node does not tell them."""
         try:
-            answer = self._http.send("GET", f"/v1/tasks/{task}", node=self.node, timeout=self.ttl / 4, once=True)
+            answer = self.http.send("GET", f"/v1/tasks/{task}", node=self.node, timeout=self.ttl / 4, once=True)
             return dict(answer.json())
         except TenureError:
             return {}
@@ -88,14 +90,14 @@ class Link:
     def acknowledge(self, task: str) -> None:
         """Try to tell the cluster that it may drop a task that is done."""
         with suppress(TenureError):
-            self._http.send(
+            self.http.send(
                 "POST", "/v1/tasks:acknowledge", {"tasks": [task]}, node=self.node, timeout=self.ttl / 4, once=True
             )
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
         """Send a request to the present node."""
         path = f"/v1/workers/{self._worker}/{verb}"
-        return self._http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
+        return self.http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
     def insist(
         self,
@@ -110,7 +112,7 @@ class Link:
         While the registration lasts, it waits for the time ``outage`` beyond its timeout. With ``moves``, it follows no
         move beyond that number, and raises :class:`Moved`.
         """
-        end = now() + (self._http.timeout if timeout is None else timeout)
+        end = now() + (self.http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
         is_bound = moves is not None and self.can_move
         while True:
@@ -135,7 +137,7 @@ class Link:
         ``begin`` counts the try and returns the attempts. Returns the time of the request that has succeeded, if one
         has. Raises an error if the registration has ended.
         """
-        others = [node for node in self._http.place.nodes if node != self.node]
+        others = [node for node in self.http.place.nodes if node != self.node]
         random.SystemRandom().shuffle(others)
         for node in [*others, self.node]:
             asked = now()
@@ -157,12 +159,12 @@ class Link:
 
     def close(self) -> None:
         """End the registration."""
-        self._http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
+        self.http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
 
     def _register(self, body: dict[str, Any], **options: Any) -> Reply:
         """Send a registration. A node of release 0.7.0 or before gets it without the defaults of the kinds."""
         try:
-            return self._http.send("POST", "/v1/workers", body, **options)
+            return self.http.send("POST", "/v1/workers", body, **options)
         except TenureError as error:
             if not is_unknown_field(error) or "defaults" not in body:
                 raise

@@ -144,6 +144,12 @@ class Broken(NamedTuple):
     reason: str
 
 
+class Sources(NamedTuple):
+    """The child has imported these further files of the application."""
+
+    files: list[str]
+
+
 class Output(NamedTuple):
     """Output of the attempt with this fence. Zero stands for an unknown one."""
 
@@ -278,6 +284,7 @@ Message = Union[
     Ping,
     Alive,
     Abandon,
+    Sources,
 ]
 _TYPES: tuple[Any, ...] = Message.__args__  # type: ignore[attr-defined]
 _NUMBERS = {cls: number for number, cls in enumerate(_TYPES)}

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from types import ModuleType
 from typing import Any
 
+from .._processes.hooks import STOP_HOOKS
 from .._submission.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
 from ..tasks import MARKED, START_HOOKS, TaskFunction, by_kind, task_of
 
@@ -78,7 +79,8 @@ def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
 
 def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
     """Return the modules that another process must import for these functions, and for the hooks."""
-    names = [hook.__module__ for hook in (*START_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS, *SUBMITTED_HOOKS, *ABORT_HOOKS)]
+    hooks = (*START_HOOKS, *STOP_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS, *SUBMITTED_HOOKS, *ABORT_HOOKS)
+    names = [hook.__module__ for hook in hooks]
     for kind, function in functions.items():
         home = _home(function)
         if home is None:

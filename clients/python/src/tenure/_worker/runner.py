@@ -7,6 +7,7 @@ import importlib
 import inspect
 import itertools
 import json
+import logging
 import os
 import sys
 import threading
@@ -30,6 +31,7 @@ from .._forms.names import names_in
 from .._forms.values import dumps
 from .._http import Transport
 from .._http.find import Place
+from .._processes.hooks import STOP_HOOKS
 from .._submission.describe import call_of
 from .._submission.hooks import ABORT_HOOKS, tell_aborted
 from .._submission.undo import record_undo
@@ -41,7 +43,7 @@ from ..errors import Stopped, TaskFailed, TenureError, of_problem
 from ..steps._coroutines import in_thread
 from ..tasks import START_HOOKS, TaskFunction
 from . import green, threads
-from .context import await_hook, copy_for_attempt
+from .context import await_hook, copy_for_attempt, own_flask_context
 from .job import Job
 from .loop import LoopThread
 from .messages import (
@@ -121,9 +123,10 @@ class Runner:
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
                 self._work(self._first)
+                for thread in self._telling:
+                    thread.join()
+                self._call_stop_hooks()
         finally:
-            for thread in self._telling:
-                thread.join()
             RUNNERS.pop(self, None)
             if self._loop is not None:
                 self._loop.close()
@@ -171,6 +174,14 @@ class Runner:
         except BaseException:
             return traceback.format_exc()
         return green.obstacle()
+
+    def _call_stop_hooks(self) -> None:
+        for hook in reversed(STOP_HOOKS):
+            try:
+                if inspect.iscoroutine(called := hook()):
+                    await_hook(called, self._event_loop())
+            except Exception:
+                logging.getLogger("tenure").exception("the hook %r has failed", hook)
 
     def _plug_in_django(self) -> None:
         """Register the hooks for the connections of Django, and bound the functions that hold one without a slot."""
@@ -316,8 +327,14 @@ class Runner:
         state_of(attempt).has_ended = True
         attempt.stop()
         error = TaskFailed(f"{attempt.task}: {aborted.message}", task=attempt.task, state=aborted.state)
-        run = copy_for_attempt(self._context).run
-        thread = threading.Thread(target=run, args=(tell_aborted, attempt, error), name="tenure-abort", daemon=True)
+
+        def tell() -> None:
+            with own_flask_context():
+                tell_aborted(attempt, error)
+
+        thread = threading.Thread(
+            target=copy_for_attempt(self._context).run, args=(tell,), name="tenure-abort", daemon=True
+        )
         thread.start()
         self._telling = [*filter(threading.Thread.is_alive, self._telling), thread]
 
@@ -347,6 +364,7 @@ class Runner:
             start.may_repeat,
             start.undoes_step,
             start.undoes,
+            deadline=now() + (start.timeout or float("inf")),
         )
         host = _RunnerHost(self._uplink, start, known_retry=False if is_aborted else None)
         state_of(attempt).assign(host, assignment, has_steps=start.has_steps)
@@ -377,7 +395,7 @@ class _Uplink:
     def connect(self, fence: int) -> Transport:
         self._refuse_forks()
         if self._http is None:
-            self._http = Transport(Place.unpacked(self.request(fence, PLACE, {})))
+            self._http = Transport(Place.unpacked(self.request(fence, PLACE, {}))).pinned()
         return self._http
 
     def request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:

@@ -15,14 +15,16 @@ def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
     """Let the first signal in the block call ``stop``, and the second one end the program.
 
     A worker that does not own its process leaves the handlers of the application alone. Only the main thread can handle
-    signals, so this does nothing in other threads.
+    signals, so this does nothing in other threads. SIGHUP never counts as the second signal, because a terminal that
+    closes sends it twice.
     """
     defaults = (signal.SIG_DFL, signal.default_int_handler)
-    before = {kind: signal.getsignal(kind) for kind in ENDING if owns_process or signal.getsignal(kind) in defaults}
+    before = {kind: signal.getsignal(kind) for kind in _ending() if owns_process or signal.getsignal(kind) in defaults}
 
     def drain() -> None:
         for kind, handler in before.items():
-            signal.signal(kind, _die if owns_process or handler == signal.SIG_DFL else handler)
+            if kind in ENDING:
+                signal.signal(kind, _die if owns_process or handler == signal.SIG_DFL else handler)
         stop()
 
     try:
@@ -39,8 +41,14 @@ def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
 
 def leave_to_supervisor() -> None:
     """Ignore the signals in a child. systemd sends them to all processes of a service."""
-    for kind in ENDING:
+    for kind in _ending():
         _handle(kind, lambda: None)
+
+
+def _ending() -> tuple[signal.Signals, ...]:
+    """Return the signals that end a worker. Under ``nohup``, SIGHUP stays ignored."""
+    hangup = getattr(signal, "SIGHUP", None)
+    return (*ENDING, hangup) if hangup and signal.getsignal(hangup) != signal.SIG_IGN else ENDING
 
 
 def _handle(kind: int, action: Callable[[], None]) -> None:

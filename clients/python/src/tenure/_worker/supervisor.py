@@ -1,4 +1,8 @@
-"""The life of a supervisor: it starts its children, and registers again whenever it has lost its lease."""
+"""The life of a supervisor: it starts its children, and registers again whenever it has lost its lease.
+
+It replaces all children at once in two cases: to reload changed files, and when ``tenure dev`` has become another
+cluster. That cluster uses the same task ids and fences again, so nothing that a child remembers may stay.
+"""
 
 from __future__ import annotations
 
@@ -7,20 +11,26 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 from .._base.clock import now
-from .._http import Transport, may_be_starting, may_pass
+from .._http import OtherCluster, Transport, may_be_starting, may_pass
+from .._processes.cores import thread_limits
 from ..errors import TenureError
 from .children import ChildProcess
 from .messages import Ready, Setup
 from .pool import Plan, Pool
 from .registration import Registration
 from .reports import Notes
+from .sources import Watch
 
 
 class Supervisor:
-    """Runs tasks in the children of a plan. ``connect`` finds the cluster, given the settings of a child."""
+    """Runs tasks in the children of a plan. ``connect`` finds the cluster, given the settings of a child.
+
+    With ``reloads``, it restarts its children when their files change, and outlives children that cannot start.
+    """
 
     def __init__(
         self,
@@ -32,6 +42,7 @@ class Supervisor:
         name: str | None,
         labels: Mapping[str, str],
         offer: Mapping[str, Any],
+        reloads: bool = False,
     ) -> None:
         if min(plan.children, plan.slots, plan.max_tasks or 1, plan.max_memory or 1) < 1:
             raise ValueError("the numbers of processes and slots, and their limits, must be at least 1")
@@ -46,6 +57,10 @@ class Supervisor:
         self._name = name
         self._labels = dict(labels)
         self._offer = offer
+        self._reloads = reloads
+        self._sources = Watch()
+        self._is_stopped = False
+        #: Set when the present children should take no more tasks.
         self._is_stopping = threading.Event()
         self._registration: Registration | None = None
         #: Set when the cluster knows the worker.
@@ -53,6 +68,7 @@ class Supervisor:
 
     def stop(self) -> None:
         """Take no more tasks, and end after those that run."""
+        self._is_stopped = True
         self._is_stopping.set()
 
     def abort(self) -> None:
@@ -62,39 +78,78 @@ class Supervisor:
             self._registration.abort()
 
     def run(self) -> None:
+        interval = RELOAD_INTERVAL if self._reloads else WATCH_INTERVAL
+        with self._sources.running(self._on_change, interval) if self._plan.has_processes else nullcontext():
+            while not self._is_stopped:
+                self._run_children()
+                self._is_stopping = threading.Event()
+
+    def _on_change(self, files: str) -> bool:
+        """Handle changed files. Returns true if further changes matter."""
+        if self._reloads:
+            self._notes.event(f"{files} changed; reloading after the running tasks")
+            self._is_stopping.set()
+        else:
+            self._notes.event(f"{files} changed, but the worker runs the old code; restart it, or use --reload")
+        return self._reloads
+
+    def _run_children(self) -> None:
+        """Start children, and run tasks in them until they must end."""
         pool = Pool(self._plan, self._notes.event)
+        pool.on_sources = self._sources.add
+        is_broken = False
         try:
-            pool.open(self._is_stopping)
-            if pool.ready is None:
-                return
-            for line in pool.ready.notes:
-                self._notes.event(line)
-            kinds, http = pool.ready.kinds, self._connect(pool.ready.settings)
-            while registration := self._register(http, self._description(pool.ready, pool.slots), pool):
-                self._registration = registration
-                self.is_registered.set()
-                self._notes.event(f"runs {', '.join(kinds)} for the node at {registration.link.node}")
-                if pool.ready.defaults and not registration.link.registered.get("knows_retries"):
-                    self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
-                registration.serve(self._is_stopping)
-                self._await_resources(pool)
+            is_broken = not self._open(pool)
+            if not is_broken and pool.ready is not None:
+                self._serve(pool, pool.ready)
+        except OtherCluster:
+            self._notes.event("`tenure dev` has started a new cluster; the worker starts anew")
         finally:
             pool.close()
+        # A signal handler runs only between two waits.
+        while is_broken and not self._is_stopping.wait(RELOAD_INTERVAL):
+            pass
+
+    def _open(self, pool: Pool) -> bool:
+        """Start the children. Returns false if that has failed, and a change of their files may mend it."""
+        try:
+            pool.open(self._is_stopping)
+        except TenureError as error:
+            if not (self._reloads and self._sources):
+                raise
+            for line in (*f"error: {error}".splitlines(), "waits for a change of the files"):
+                self._notes.event(line)
+            return False
+        return True
+
+    def _serve(self, pool: Pool, ready: Ready) -> None:
+        for line in ready.notes:
+            self._notes.event(line)
+        http = self._connect(ready.settings)
+        while registration := self._register(http, self._description(ready, pool.slots), pool):
+            self._registration, http = registration, registration.link.http
+            self.is_registered.set()
+            self._notes.event(f"runs {', '.join(ready.kinds)} for the node at {registration.link.node}")
+            if ready.defaults and not registration.link.registered.get("knows_retries"):
+                self._notes.event("upgrade that node: tasks submitted by name lack the options of their decorators")
+            registration.serve(self._is_stopping)
+            self._await_resources(pool)
 
     def _register(self, http: Transport, description: dict[str, Any], pool: Pool) -> Registration | None:
         """Return a new registration, unless the worker stops. Only the first one has a time limit."""
-        end, has_waited = now() + FIRST_NODE_TIMEOUT, False
+        end, last_error = now() + FIRST_NODE_TIMEOUT, None
         while not self._is_stopping.is_set():
             try:
                 return Registration(http, description, pool, self._notes)
             except TenureError as error:
                 if self.is_registered.is_set() and may_pass(error):
-                    self._notes.event(str(error))
+                    if str(error) != last_error:
+                        self._notes.event(str(error))
                 elif not may_be_starting(error) or now() >= end:
                     raise
-                elif not has_waited:
+                elif last_error is None:
                     self._notes.event(f"waits up to {FIRST_NODE_TIMEOUT:g} s for a node: {error}")
-            has_waited = True
+                last_error = str(error)
             self._is_stopping.wait(0.5)
         return None
 
@@ -144,8 +199,9 @@ def process_plan(
     setup = Setup(
         list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all, children=processes or 1
     )
+    limits = thread_limits(processes) if processes else {}
     return Plan(
-        launch=lambda listener, is_alone, env: ChildProcess(setup._replace(is_alone=is_alone), listener, env),
+        launch=lambda listener, is_alone, env: ChildProcess(setup._replace(is_alone=is_alone), listener, env, limits),
         has_processes=True,
         children=1 if processes is None else processes,
         slots=slots if slots is not None else SLOTS if processes is None else 1,
@@ -157,6 +213,10 @@ def process_plan(
 
 #: Time in seconds for which a worker waits for its first node.
 FIRST_NODE_TIMEOUT = 60.0
+
+#: Time in seconds between two checks of the source files: for a reload, and for a warning.
+RELOAD_INTERVAL = 0.25
+WATCH_INTERVAL = 1.0
 
 #: The default of :attr:`Plan.stop_wait`. A neighbour may need a lock of the stopped function, and then never ends.
 STOP_WAIT = 3600

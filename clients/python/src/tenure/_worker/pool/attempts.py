@@ -33,6 +33,7 @@ from ..messages import (
     Progress,
     Ready,
     Request,
+    Sources,
     Start,
     Suspended,
     Suspension,
@@ -61,6 +62,8 @@ class Pool:
         self.ready: Ready | None = None
         #: Called when a new attempt would have to wait for the start of a child.
         self.on_unready: Callable[[], None] = lambda: None
+        #: Called with the files that a child has imported.
+        self.on_sources: Callable[[list[str]], None] = lambda files: None
         #: True if attempts waited at the node after the last poll. ``changed`` is then notified when a child is idle.
         self.has_prefetched = False
         self._plan = plan
@@ -207,6 +210,8 @@ class Pool:
                     run = self._remove(child, state, message.fence)
                 if run is not None:
                     run.end(message)
+            elif isinstance(message, Sources):
+                self.on_sources(message.files)
             elif isinstance(message, Request):
                 with self.changed:
                     run = state.runs.get(message.fence)

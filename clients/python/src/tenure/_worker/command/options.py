@@ -1,74 +1,29 @@
-"""The command that runs a worker: its options, its lines and its exit code."""
+"""The options of the commands that run a worker."""
 
 from __future__ import annotations
 
 import argparse
-import os
 import re
-import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from typing import Any
 
-from .._base.text import printable
-from .._forms.resources import memory_of
-from .._http import Transport
-from .._processes.cores import cores
-from .._processes.lifeline import reap_orphans
-from ..client import Client
-from ..errors import TenureError
-from .offer import offer_of
-from .pool import WRITING
-from .reports import Notes
-from .signals import draining
-from .supervisor import STOP_WAIT, Supervisor, process_plan
+from ..._forms.resources import memory_of
+from ..._processes.cores import cores
+from ..supervisor import STOP_WAIT
 
 
-def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
-    """Run the tasks of these modules with the parsed options, and return the exit code."""
-    limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
-    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
-    notes = Notes(event=_say, routine=(lambda lines: None) if options["quiet"] else _say_all)
-    try:
-        labels, offer = dict(options["label"]), _offer(options)
-        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, name=options["name"], labels=labels, offer=offer)
-    except ValueError as error:
-        _say(f"error: {error}")
-        return 2
-
-    reap_orphans()
-    try:
-        with draining(supervisor.stop, owns_process=True):
-            supervisor.run()
-    except TenureError as error:
-        _say(f"error: {error}".rstrip(), keep="\n")
-        return 3 if error.code == "unreachable" else 1
-    return 0
-
-
-def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
-    standard = {name: options[name] for name in ("cpus", "memory", "gpus") if options[name] is not None}
-    amounts = {**dict(options["resource"]), **standard}
-    for name, amount in options["resource"]:
-        if amounts[name] != amount:
-            raise ValueError(f"the resource {name!r} has two amounts")
-    return offer_of(amounts, options["gpu_ids"])
-
-
-def _connect(settings: Mapping[str, str]) -> Transport:
-    os.environ.update(settings)
-    return Client()._http
-
-
-def add_options(parser: argparse.ArgumentParser) -> None:
-    """Add the options that :func:`run` needs."""
+def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = False) -> None:
+    """Add the options of a worker. With ``prefers_processes``, the help describes one process per core as default."""
     add = parser.add_argument
     add("--kind", action="append", help="run only tasks of this type; can be repeated")
     add("--all-tasks", action="store_true", help="also run the tasks of all imported modules")
+    processes, slots = ("auto, or 1 with --slots", "1") if prefers_processes else ("1", "4, or 1 with --processes")
     add(
-        "--processes", type=_processes, metavar="N", help="number of processes, or `auto` for one per core [default: 1]"
+        "--processes",
+        type=_processes,
+        metavar="N",
+        help=f"number of processes, or `auto` for one per core [default: {processes}]",
     )
-    add("--slots", type=_count, metavar="N", help="concurrent tasks per process [default: 4, or 1 with --processes]")
+    add("--slots", type=_count, metavar="N", help=f"concurrent tasks per process, in threads [default: {slots}]")
+    add("--reload", action="store_true", help="restart the processes when their Python files change; for development")
     add("--max-tasks", type=_count, metavar="N", help="replace a process after this many tasks")
     add(
         "--max-memory",
@@ -155,13 +110,3 @@ def _label(text: str) -> tuple[str, str]:
     if not key or not separator:
         raise argparse.ArgumentTypeError(f"{text!r} is not a label; use KEY=VALUE")
     return key, value
-
-
-def _say(line: str, keep: str = "") -> None:
-    _say_all([line], keep)
-
-
-def _say_all(lines: list[str], keep: str = "") -> None:
-    with WRITING, suppress(OSError):  # The terminal is gone, or the disk is full.
-        sys.stderr.write("".join(f"{printable(line, keep)}\n" for line in lines))
-        sys.stderr.flush()

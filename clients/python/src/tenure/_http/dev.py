@@ -1,0 +1,98 @@
+"""The cluster of ``tenure dev``, which a client follows through restarts.
+
+Each ``tenure dev`` writes a file with its addresses, and removes it at its end. The next one has other ports. Unless it
+was given the same ``--data``, it is also another cluster, which uses the ids of tasks and sessions again.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+from .._base.clock import now
+from ..errors import NotFound
+
+
+class OtherCluster(NotFound):
+    """A task, a session or a registration belongs to a ``tenure dev`` whose cluster has been replaced."""
+
+    def __init__(self) -> None:
+        why = "`tenure dev` has restarted as a new cluster, without the tasks, sessions and keys of the old one"
+        super().__init__(why, code="not-found", hint="`tenure dev --data DIR` keeps them")
+
+
+class Dev(NamedTuple):
+    """One ``tenure dev`` process, as its file describes it."""
+
+    file: str
+    written: float
+    pid: int
+    nodes: tuple[str, ...]
+
+    def runs(self) -> bool:
+        try:
+            os.kill(self.pid, 0)
+        except ProcessLookupError:
+            return False
+        except OSError:
+            pass  # It belongs to another user.
+        return os.path.exists(self.file)
+
+
+def newest_dev(directory: str) -> Dev | None:
+    """Return the ``tenure dev`` that was started last. Those that still run come first."""
+    found = []
+    for path in Path(directory).glob("context-*.json"):
+        try:
+            text, written = path.read_text("utf-8"), path.stat().st_mtime
+            about = json.loads(text)
+            nodes = tuple(node.removeprefix("http://") for node in about["nodes"])
+            found.append(Dev(str(path), written, int(about["pid"]), nodes))
+        except (OSError, ValueError, KeyError, TypeError, AttributeError):
+            continue  # The cluster has just ended, or the power failed while the file was written.
+    return max(found, key=lambda dev: (dev.runs(), dev.written), default=None)
+
+
+class Follower:
+    """Knows the present ``tenure dev`` and the id of its cluster. Threads can share it."""
+
+    def __init__(self, directory: str, dev: Dev | None) -> None:
+        self._directory = directory
+        #: The process and the id of its cluster, which change together.
+        self._known: tuple[Dev | None, str | None] = dev, None
+        self._confirmed_at = -math.inf
+
+    @property
+    def dev(self) -> Dev | None:
+        return self._known[0]
+
+    def cluster_id(self) -> str | None:
+        """Return the id of the cluster that has answered the last request, unless another may have replaced it."""
+        dev, id = self._known
+        return id if dev and (now() < self._confirmed_at + RESTART_MIN or dev.runs()) else None
+
+    def refresh(self, ask_for_id: Callable[[tuple[str, ...]], str | None]) -> str | None:
+        """Move on to a later ``tenure dev`` if this one has ended. Returns the id of its cluster, if that is certain.
+
+        An earlier one is never chosen. It may belong to another project, and the client would stay there.
+        """
+        dev, id = self._known
+        if not (dev and id and dev.runs()):
+            newest = newest_dev(self._directory)
+            if newest and newest.runs() and (dev is None or (not dev.runs() and newest.written >= dev.written)):
+                dev = newest
+            # With fixed ports, the next cluster answers before it writes its file.
+            id = ask_for_id(dev.nodes) if dev else None
+            if id is None:
+                return None
+            self._known = dev, id
+        self._confirmed_at = now()
+        return id
+
+
+#: Time in seconds in which no `tenure dev` ends and is replaced.
+RESTART_MIN = 0.2

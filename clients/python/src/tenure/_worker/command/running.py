@@ -1,0 +1,67 @@
+"""Runs a worker for a command, until a signal or an error ends it."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from ..._base.text import printable
+from ..._http import Transport
+from ..._processes.lifeline import reap_orphans
+from ...client import Client
+from ...errors import TenureError
+from ..offer import offer_of
+from ..pool import WRITING
+from ..reports import Notes
+from ..signals import draining
+from ..supervisor import Supervisor, process_plan
+
+
+def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
+    """Run the tasks of these modules with the parsed options, and return the exit code."""
+    limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
+    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
+    notes = Notes(event=say, routine=(lambda lines: None) if options["quiet"] else _say_all)
+    try:
+        about = {"name": options["name"], "labels": dict(options["label"]), "offer": _offer(options)}
+        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, reloads=options["reload"], **about)
+    except ValueError as error:
+        say(f"error: {error}")
+        return 2
+
+    reap_orphans()
+    try:
+        with draining(supervisor.stop, owns_process=True):
+            supervisor.run()
+    except TenureError as error:
+        say(f"error: {error}".rstrip(), keep="\n")
+        return 3 if error.code == "unreachable" else 1
+    return 0
+
+
+def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
+    standard = {name: options[name] for name in ("cpus", "memory", "gpus") if options[name] is not None}
+    amounts = {**dict(options["resource"]), **standard}
+    for name, amount in options["resource"]:
+        if amounts[name] != amount:
+            raise ValueError(f"the resource {name!r} has two amounts")
+    return offer_of(amounts, options["gpu_ids"])
+
+
+def _connect(settings: Mapping[str, str]) -> Transport:
+    os.environ.update(settings)
+    return Client()._http
+
+
+def say(line: str, keep: str = "") -> None:
+    """Write a line to stderr. Control characters are escaped, except those in ``keep``."""
+    _say_all([line], keep)
+
+
+def _say_all(lines: list[str], keep: str = "") -> None:
+    with WRITING, suppress(OSError):  # The terminal is gone, or the disk is full.
+        sys.stderr.write("".join(f"{printable(line, keep)}\n" for line in lines))
+        sys.stderr.flush()

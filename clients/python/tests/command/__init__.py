@@ -1,0 +1,1 @@
+"""Tests of `tenure worker` and of the development loop."""
