@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from ._worker import command
+from ._worker import command, schedules
 
 DESCRIPTION = """\
 Run the @tenure.task functions of the given modules, until SIGTERM or Ctrl-C.
@@ -34,7 +34,10 @@ def main(words: list[str] | None = None) -> int:
     )
     worker.add_argument("modules", nargs="+", metavar="MODULE", help="a module name or a file path")
     command.add_options(worker)
+    schedules.add_verb(verbs)
     args = parser.parse_args(words)
+    if args.verb == "deploy-schedules":
+        return schedules.deploy(args)
     return command.run(args.modules, vars(args))
 
 

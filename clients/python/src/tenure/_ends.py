@@ -53,7 +53,7 @@ class Ends:
         return pinned
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
-        """Wait for these tasks. A future that is cancelled is forgotten."""
+        """Wait for these tasks. A future that is cancelled is forgotten, and one with ``read`` decodes its result."""
         self._watcher.get().add(tasks)
 
 
@@ -183,7 +183,7 @@ def _settle(future: Future[Any], end: Any) -> None:
         try:
             if isinstance(end, Exception):
                 raise end
-            result = future.read(end) if isinstance(future, ReadFuture) else result_of(end)
+            result = getattr(future, "read", result_of)(end)
         except Exception as error:
             future.set_exception(error.with_traceback(None))
         else:

@@ -16,6 +16,7 @@ from ._forms.fields import check_options
 from ._forms.resources import Resources
 from ._sender import CLOSED, Sender, TaskFuture
 from ._submission.describe import describe, sent_fields
+from ._submission.functions import function_of
 from .tasks import Call
 
 T = TypeVar("T")
@@ -39,7 +40,7 @@ class Futures:
         new = describe(call, self._nodes, self._options)
         if self._is_closed:
             raise RuntimeError(CLOSED)
-        return self._sender.get().add(new)
+        return self._sender.get().add(new, function_of(call.kind))
 
     def map(
         self, fn: Any, rows: Iterable[Sequence[Any]], open_max: int | None, timeout: float | None = None

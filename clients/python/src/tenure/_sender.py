@@ -9,12 +9,13 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures._base import CANCELLED, FINISHED, PENDING, RUNNING
 from contextlib import suppress
 from itertools import chain
 from typing import Any, TypeVar
 
+from ._calls.results import read_result
 from ._compat import is_cluster_full
 from ._ends import GROUP_MAX, Ends
 from ._fork import OwnFuture, process
@@ -25,6 +26,7 @@ from ._submission.unserved import Unserved
 from .attempts import Wait
 from .errors import Invalid, NotFound, TaskFailed, TenureError, Unavailable
 from .submitted import Task
+from .tasks import TaskFunction
 
 T = TypeVar("T")
 
@@ -32,10 +34,11 @@ T = TypeVar("T")
 class TaskFuture(OwnFuture[T]):
     """The future of a task. Only the cluster knows if it has begun, so ``cancel`` and ``running`` ask it."""
 
-    def __init__(self, sender: Sender, kind: str) -> None:
+    def __init__(self, sender: Sender, kind: str, function: TaskFunction[Any, Any] | None) -> None:
         super().__init__()
         self._sender = sender
         self._kind = kind
+        self._function = function
         self._parent = parent_header()
         #: The id of the task, as soon as it is recorded.
         self._id: str | None = None
@@ -47,6 +50,10 @@ class TaskFuture(OwnFuture[T]):
         self._wait = Wait()
         if self._wait.is_reported:
             self.add_done_callback(self._wait.end)
+
+    def read(self, view: Mapping[str, Any]) -> Any:
+        """Return the result in the final status of the task."""
+        return read_result(self._function, view)
 
     def cancel(self) -> bool:
         if not self.done() and not super().running():
@@ -135,15 +142,15 @@ class Sender:
                 sys.modules["multiprocessing.util"].Finalize(self, self._flush, exitpriority=0)
             self._thread.start()
 
-    def add(self, new: dict[str, Any]) -> TaskFuture[Any]:
-        """Return the future of a new task."""
+    def add(self, new: dict[str, Any], function: TaskFunction[Any, Any] | None) -> TaskFuture[Any]:
+        """Return the future of a new task. The annotation of its function gives the result its types."""
         with self._changed:
             if self._is_closed:
                 raise RuntimeError(CLOSED)
             if not self._new:  # Otherwise the thread is awake.
                 self.start()
                 self._changed.notify_all()
-            future: TaskFuture[Any] = TaskFuture(self, new["kind"])
+            future: TaskFuture[Any] = TaskFuture(self, new["kind"], function)
             self._new.append((future, new))
             self._open[future] = None
         return future

@@ -57,7 +57,7 @@ class Worker:
     ) -> None:
         known, offer = by_kind(functions), offer_of(resources or {}, gpu_ids)
         if processes is not None:
-            limits = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
+            limits: dict[str, Any] = {"slots": slots, "max_tasks": max_tasks, "max_memory": max_memory}
             plan = process_plan(
                 modules.sources_of(known),
                 sorted(known),

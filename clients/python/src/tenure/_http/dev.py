@@ -73,7 +73,7 @@ class Follower:
     def cluster_id(self) -> str | None:
         """Return the id of the cluster that has answered the last request, unless another may have replaced it."""
         dev, id = self._known
-        return id if dev and (now() < self._confirmed_at + RESTART_MIN or dev.runs()) else None
+        return id if dev and (now() < self._confirmed_at + ANSWER_MAX or dev.runs()) else None
 
     def refresh(self, ask_for_id: Callable[[tuple[str, ...]], str | None]) -> str | None:
         """Move on to a later ``tenure dev`` if this one has ended. Returns the id of its cluster, if that is certain.
@@ -81,6 +81,8 @@ class Follower:
         An earlier one is never chosen. It may belong to another project, and the client would stay there.
         """
         dev, id = self._known
+        if now() < self._confirmed_at + RESTART_MIN:
+            return id
         if not (dev and id and dev.runs()):
             newest = newest_dev(self._directory)
             if newest and newest.runs() and (dev is None or (not dev.runs() and newest.written >= dev.written)):
@@ -94,5 +96,8 @@ class Follower:
         return id
 
 
-#: Time in seconds in which no `tenure dev` ends and is replaced.
-RESTART_MIN = 0.2
+#: Time in seconds in which no ``tenure dev`` is replaced. Requests within it save the system calls of a check.
+RESTART_MIN = 0.02
+
+#: Time in seconds after a request in which a new handle counts as its answer, even if ``tenure dev`` has ended.
+ANSWER_MAX = 0.5

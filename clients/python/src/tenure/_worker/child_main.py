@@ -16,8 +16,9 @@ from types import ModuleType
 from .._attempt.context import CURRENT
 from .._base.clock import now
 from .._processes.marks import marked, set_mark
+from .._processes.sources import Imports
 from ..errors import Stopped
-from . import capture, modules, programs, signals
+from . import capture, modules, programs, schedules, signals
 from .job import Job
 from .messages import (
     Alive,
@@ -34,7 +35,6 @@ from .messages import (
     Start,
 )
 from .runner import Runner
-from .sources import Imports
 from .work import Work, raise_stopped
 
 
@@ -85,6 +85,8 @@ class _ProcessRunner(Runner):
         kinds, takes_all = self._setup.kinds, self._setup.takes_all
         # A hook may have imported some.
         self._functions = modules.find(self._named, kinds, takes_all=takes_all, note=self._notes.append)
+        if self._setup.checks_schedules:
+            self._notes += schedules.notes()
         capture.add_logging()
         self._name_imports()
         programs.follow()

@@ -20,12 +20,15 @@ from .._processes.lifeline import Tied
 from .._processes.marks import Janitor, give_mark
 from .._processes.runtimes import advise_memory, environment_with
 from ..tasks import TaskFunction
-from .messages import READ_MAX, Channel, Exit, Message, Output, Setup, frames
+from .messages import READ_MAX, Channel, Exit, Message, Output, Ready, Setup, frames
 from .runner import Runner
 from .threads import DAEMON
 
 
 class Listener(Protocol):
+    #: The message of the first child that was ready.
+    ready: Ready | None
+
     def hear(self, child: Child, messages: list[Message]) -> None:
         """Handle messages of a child."""
 

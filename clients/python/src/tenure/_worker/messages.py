@@ -32,6 +32,8 @@ class Setup(NamedTuple):
     mark: int | None = None
     #: The number of processes of the worker.
     children: int = 1
+    #: True if it compares the declared schedules with those of the cluster.
+    checks_schedules: bool = False
 
 
 class Start(NamedTuple):

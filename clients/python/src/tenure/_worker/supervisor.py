@@ -17,13 +17,13 @@ from typing import Any
 from .._base.clock import now
 from .._http import OtherCluster, Transport, may_be_starting, may_pass
 from .._processes.cores import thread_limits
+from .._processes.sources import Watch
 from ..errors import TenureError
-from .children import ChildProcess
+from .children import ChildProcess, Listener
 from .messages import Ready, Setup
 from .pool import Plan, Pool
 from .registration import Registration
 from .reports import Notes
-from .sources import Watch
 
 
 class Supervisor:
@@ -191,6 +191,7 @@ def process_plan(
     max_memory: int | None,
     stop_wait: float,
     takes_all: bool,
+    checks_schedules: bool = False,
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
     path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
@@ -200,8 +201,14 @@ def process_plan(
         list(modules), wanted, path, argv, max_memory is not None, async_max, takes_all, children=processes or 1
     )
     limits = thread_limits(processes) if processes else {}
+
+    def launch(listener: Listener, is_alone: bool, env: Mapping[str, str] | None) -> ChildProcess:
+        # The worker prints only the notes of its first child.
+        own = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
+        return ChildProcess(own, listener, env, limits)
+
     return Plan(
-        launch=lambda listener, is_alone, env: ChildProcess(setup._replace(is_alone=is_alone), listener, env, limits),
+        launch=launch,
         has_processes=True,
         children=1 if processes is None else processes,
         slots=slots if slots is not None else SLOTS if processes is None else 1,

@@ -23,7 +23,7 @@ from ..supervisor import Supervisor, process_plan
 def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
     """Run the tasks of these modules with the parsed options, and return the exit code."""
     limits = {name: options[name] for name in ("processes", "slots", "max_tasks", "max_memory", "stop_wait")}
-    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], **limits)
+    plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], checks_schedules=True, **limits)
     notes = Notes(event=say, routine=(lambda lines: None) if options["quiet"] else _say_all)
     try:
         about = {"name": options["name"], "labels": dict(options["label"]), "offer": _offer(options)}
