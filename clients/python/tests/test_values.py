@@ -94,7 +94,6 @@ class Values(unittest.TestCase):
             assert dumps([scalar, {scalar: 1}, {scalar}]) == dumps([plain, {plain: 1}, {plain}])
         for other in (numpy.timedelta64(1, "ns"), numpy.longdouble(1), numpy.complex64(1)):
             self.assertRaisesRegex(TypeError, "register_type", dumps, other)
-        self.assertRaisesRegex(TypeError, "tolist", dumps, numpy.arange(1))
 
     def test_a_registered_type_of_numpy_keeps_its_form(self) -> None:
         import numpy

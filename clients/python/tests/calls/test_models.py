@@ -62,6 +62,16 @@ class Login(BaseModel):
     password: SecretStr
 
 
+class Account(Site):
+    password: SecretStr
+
+
+class Hook(Site):
+    mirrors: list[HttpUrl] = []
+    note: str = Field("", exclude=True)
+    extra: Any = None
+
+
 class Models(unittest.TestCase):
     def test_a_model_arrives_as_it_was_sent(self) -> None:
         book = Book(euros=2, file="a.pdf", note=(b"\xff", {1}), color="red")
@@ -94,3 +104,17 @@ class Models(unittest.TestCase):
 
     def test_a_secret_is_neither_stored_nor_replaced_by_stars(self) -> None:
         self.assertRaisesRegex(TypeError, "SecretStr.*register_type", dumps, Login(password="swordfish"))
+
+    def test_a_url_beside_a_secret_is_not_blamed(self) -> None:
+        account = Account(url="https://example.com", password="swordfish")
+        for model in (account, Page[Account](items=[account])):
+            with self.assertRaisesRegex(TypeError, "`password` of `Account`.*SecretStr.*register_type") as raised:
+                dumps(model)
+            assert "url" not in str(raised.exception).lower() and "swordfish" not in str(raised.exception)
+
+    def test_a_url_travels_beside_fields_that_the_json_of_pydantic_would_change(self) -> None:
+        for fields in ({"note": "kept"}, {"extra": {1: (2, 3)}, "mirrors": ["https://example.org"]}):
+            hook = Hook(url="https://example.com", **fields)
+            for model in (hook, Page[Hook](items=[hook])):
+                assert loads(dumps(model)) == model
+            assert loads(dumps(hook)).model_fields_set == {"url", *fields}

@@ -1,28 +1,73 @@
-"""The result and the effects of an attempt, in the form in which they are sent."""
+"""The result and the effects of an attempt, in the form in which they are sent and read."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._attempt.state import state_of
+from .._forms.expected import Remarks, log
+from .._forms.fields import result_of
 from .._forms.values import dumps
-from ..errors import Fatal, Mistake
+from ..errors import Fatal, Invalid, Mistake
 
 if TYPE_CHECKING:
     from ..attempts import Attempt
+    from ..tasks import TaskFunction
 
 
 def output_of(attempt: Attempt, result: Any) -> bytes:
     """Return the output for a result. Raises :class:`Fatal` if the cluster cannot store it."""
     try:
         # An empty output stands for no result, as in Rust.
-        output = b"" if result is None else dumps(result).encode()
+        output = b"" if result is None else dump_result(state_of(attempt).assignment.function, result).encode()
     except Exception as error:
         raise _refusal(attempt, f"the result cannot be sent: {error}") from error
     if len(output) > OUTPUT_MAX:
         raise _refusal(attempt, f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
     return output
+
+
+def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
+    """Return the JSON text of a result, and log what its annotation does not describe.
+
+    The work is done, so the result is stored even if it is invalid. A caller that has the annotation refuses it.
+    """
+    if function is None or function._shown_result:  # A framework has checked the value inside its envelope.
+        return dumps(result)
+    remarks: Remarks = []
+    try:
+        result = function._parameters.result.sent(result, remarks)
+    except ValueError as error:
+        remarks.append(str(error))
+    text = dumps(result)
+    log(remarks)
+    return text
+
+
+def read_result(function: TaskFunction[Any, Any] | None, view: Mapping[str, Any]) -> Any:
+    """Return the result in the final status of a task, as its function annotates it and without any envelope.
+
+    The result of a task of another kind stays as it is. Raises :class:`Invalid` if the annotation refuses the result.
+    """
+    value = result_of(view)
+    if function is None or view.get("kind", function.kind) != function.kind:
+        return value
+    remarks: Remarks = []
+    try:
+        value = typed_result(function, value, remarks)
+    except ValueError as error:
+        hint = f"correct the annotation, or read the plain value with client.task({view['id']!r}).result()"
+        raise Invalid(f"{view['id']}: {error}", code="invalid", hint=hint) from error
+    log(remarks)
+    return value
+
+
+def typed_result(function: TaskFunction[Any, Any], value: Any, remarks: Remarks | None = None) -> Any:
+    """Return a decoded output as its function annotates it. Raises :class:`ValueError` if it is invalid."""
+    value = function._shown_result(value) if function._shown_result else value
+    return function._parameters.result.received(value, [] if remarks is None else remarks)
 
 
 def effects_of(attempt: Attempt) -> list[Any]:

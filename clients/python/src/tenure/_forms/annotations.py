@@ -12,9 +12,10 @@ import types
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache, partial
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from . import models
+from .hints import MAPPINGS, UNIONS
 from .sets import plain_type, stable
 from .values import decoder_of
 
@@ -43,7 +44,8 @@ def fitted(value: Any, wanted: Any) -> Any:
     if origin is Literal or not isinstance(cls, type) or _is_unchecked(cls):
         return value
     try:
-        return _with_items(value if _is_instance(value, cls) else _converted(value, cls), arguments)
+        fit = _with_items(value if _is_instance(value, cls) else _converted(value, cls), arguments)
+        return MAPPINGS[cls](fit) if cls in MAPPINGS and type(fit) is dict else fit
     except ValueError:
         raise
     except Exception as error:
@@ -67,7 +69,7 @@ def _fitted_to_any(value: Any, union: Any) -> Any:
         with suppress(ValueError):
             fit = fitted(value, member)
             # A list of texts also fits `list[date]`, if they look like dates.
-            if get_origin(member) is plain_type(value) and fit == value:
+            if get_origin(member) is plain_type(value) and (fit is value or fit == value):
                 return fit
             converted.append(fit)
     if converted:
@@ -85,7 +87,7 @@ def _is_instance(value: Any, cls: type) -> bool:
     if issubclass(cls, Enum) or hasattr(cls, "_fields") or dataclasses.is_dataclass(cls):
         return isinstance(value, cls)
     if models.is_model(cls):
-        return isinstance(value, vars(cls).get("__pydantic_generic_metadata__", {}).get("origin") or cls)
+        return models.is_instance(value, cls)
     if cls is not bool and issubclass(cls, (int, float)):
         return isinstance(value, (int, float))
     base = next((base for base in cls.__mro__ if base in (bool, str, list, tuple, dict) or decoder_of(base)), cls)
@@ -126,8 +128,6 @@ def _with_items(value: Any, arguments: tuple[Any, ...]) -> Any:
         raise ValueError(f"it has {len(value)} items, and the code expects {len(arguments)}")
     return stable(plain_type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments)))
 
-
-UNIONS = (Union, getattr(types, "UnionType", Union))
 
 #: The types for which a text is ambiguous.
 _NOT_FROM_TEXT = (bytes, bytearray, set, frozenset)

@@ -8,6 +8,9 @@ read the same JSON, so the difference is in the white space after it: ``MARK``, 
 each value. A default is sent only because a worker of release 0.3.0 needs a value for each parameter.
 
 A named argument has the position of its parameter, and its name travels beside the input: see :mod:`.names`.
+
+An object without marks has the arguments by name if it cannot be the first argument, for example because that is an
+``int``. This package marks a dictionary that would be read in this way.
 """
 
 from __future__ import annotations
@@ -16,19 +19,25 @@ import inspect
 import json
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 
 from .._base.decorators import is_transparent, only_passes_on
 from .._base.text import json_text
+from .expected import Expected, ExpectedArguments, Remarks, log, warn
+from .hints import scope_of
 from .names import Names
+from .shapes import ANY, NONE, Reader
 from .values import TAG, from_json, to_json
 
 MARK, GIVEN, DEFAULT = "  ", " ", "\t"
 
+#: The beginning of an input with named arguments.
+_CALL = f'{{"{TAG}": "call"'
+
 
 class Parameters:
-    """The parameters of a function."""
+    """The parameters and the result of a function."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
@@ -40,6 +49,16 @@ class Parameters:
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
+        if self.expected.are_unchanged(args, kwargs):
+            return self._encode(args, kwargs)
+        remarks: Remarks = []
+        text = self._encode(*self.expected.sent(args, kwargs, remarks))
+        warn(remarks)
+        if text.endswith("}") and self._would_misread(args, kwargs):
+            return text + MARK + ("" if text.startswith(_CALL) else GIVEN)
+        return text
+
+    def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         bound = self._bind(args, kwargs, self._outer)
         # Only a decorator can tell a named argument from a positional one.
         if bound is None or (kwargs and self._outer is not None):
@@ -70,15 +89,54 @@ class Parameters:
             if not isinstance(values, list) or not isinstance(kwargs, dict):
                 raise ValueError("`args` must be a list, and `kwargs` an object")
             given = dict(enumerate(values))
+        elif (
+            isinstance(value := from_json(data, payload), dict) and is_foreign(payload, names) and self._is_named(value)
+        ):
+            given, kwargs = {}, value
         else:
-            given, kwargs = self._given(from_json(data, payload), payload, names), {}
+            given, kwargs = self._given(value, payload, names), {}
         args, named = self._split(given, names or {})
         kwargs = {**named, **kwargs}
         try:
             self.check(args, kwargs)
         except TypeError as error:
             raise ValueError(error) from None
-        return args, kwargs
+        if not self.expected.is_annotated or self.expected.are_unchanged(args, kwargs):
+            return args, kwargs
+        if is_foreign(payload, names):
+            self.refuse_objects(args, kwargs)
+        return self.received(args, kwargs)
+
+    def received(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+        """Return decoded arguments as annotated. Raises :class:`ValueError` if one is invalid."""
+        remarks: Remarks = []
+        arguments = self.expected.received(args, kwargs, remarks)
+        log(remarks)
+        return arguments
+
+    def refuse_objects(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+        """Raise :class:`ValueError` if a scalar parameter would get a JSON object, other than the failure of a hook."""
+        if (expected := self.expected.object_for_scalar(args, kwargs)) and not (args and _is_failure(args[0])):
+            raise ValueError(
+                f"{expected.subject} is annotated as `{expected.shape.name}`, and cannot be a JSON object; "
+                "send the value itself, or one object whose keys are the names of the parameters"
+            )
+
+    @cached_property
+    def expected(self) -> ExpectedArguments:
+        """The annotations of the parameters. They are read late, since they may name a class below the function."""
+        signature, is_certain = self._first_reader, not hasattr(self._reader, "__wrapped__")
+        if all(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in signature.parameters.values()):
+            signature = self._signature
+        return ExpectedArguments(self._name, signature, scope_of(self._function), is_certain=is_certain)
+
+    @cached_property
+    def result(self) -> Expected:
+        """The annotation of the result. ``None`` says that no code uses it."""
+        shape = Reader().shape_of(self._signature.return_annotation, scope_of(self._function))
+        inner = inspect.unwrap(self._function, stop=lambda layer: not hasattr(type(layer), "_is_transparent"))
+        subject = f"the result of `{self._name}`"
+        return Expected(subject, ANY if shape is NONE else shape, is_certain=not hasattr(inner, "__wrapped__"))
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
@@ -96,11 +154,44 @@ class Parameters:
         reader = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
         return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
 
+    @property
+    def _name(self) -> str:
+        function = self._function.func if isinstance(self._function, partial) else self._function
+        return str(getattr(function, "__name__", type(function).__name__))
+
+    @cached_property
+    def _reader(self) -> Any:
+        """The outermost decorator that may change the arguments, or else the function."""
+        return inspect.unwrap(self._function, stop=lambda layer: not is_transparent(layer))
+
     @cached_property
     def _first_reader(self) -> inspect.Signature:
-        """The signature of the outermost decorator that may change the arguments, or else that of the function."""
-        reader = inspect.unwrap(self._function, stop=lambda layer: not is_transparent(layer))
-        return _own_signature(reader) if hasattr(reader, "__wrapped__") else _signature(reader)
+        """The signature of ``_reader``."""
+        return _own_signature(self._reader) if hasattr(self._reader, "__wrapped__") else _signature(self._reader)
+
+    def _is_named(self, value: dict[Any, Any]) -> bool:
+        """Return true if an object has the arguments by name, and is not meant as the first one."""
+        first = self._positional[0] if self._positional else None
+        is_scalar = self.expected.first.is_scalar
+        has_scalar_default = first and first.annotation is first.empty and isinstance(first.default, (str, int, float))
+        if not (is_scalar or (value and has_scalar_default) or (value and self._needs_more)) or _is_failure(value):
+            return False
+        try:
+            self._signature.bind(**value)
+        except TypeError:
+            return False
+        return True
+
+    @cached_property
+    def _needs_more(self) -> bool:
+        """True if the function has parameters, but one positional argument certainly does not fit them."""
+        return bool(self._signature.parameters) and not hasattr(self._reader, "__wrapped__") and not self._takes(1)
+
+    def _would_misread(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
+        """Return true if a dictionary among these arguments would not arrive as one from another language."""
+        values = [*args, *kwargs.values()]
+        is_named = len(values) == 1 and isinstance(values[0], dict) and self._is_named(values[0])
+        return is_named or self.expected.object_for_scalar(args, kwargs) is not None
 
     def _bind(
         self, args: Sequence[Any], kwargs: Mapping[str, Any], decorator: inspect.Signature | None
@@ -176,6 +267,16 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
 def is_from_code(payload: bytes, names: Names) -> bool:
     """Return true if an input shows that this package has written it for a function."""
     return bool(names) or all(_marks_of(payload)) or f'"{TAG}"'.encode() in payload
+
+
+def is_foreign(payload: bytes, names: Names | None) -> bool:
+    """Return true if an input may be from another language, because it has neither marks nor names."""
+    return not names and not _marks_of(payload)[0]
+
+
+def _is_failure(value: Any) -> bool:
+    """Return true for the object that the cluster gives to a failure hook."""
+    return isinstance(value, dict) and value.keys() >= {"text", "error", "is_lost", "failed", "total"}
 
 
 def _marks_of(payload: bytes) -> tuple[bool, str]:

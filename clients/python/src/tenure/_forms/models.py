@@ -1,8 +1,11 @@
 """The parts in which a model of pydantic 2 travels. Only the application imports that package.
 
-A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. If that
-would change the field, as it does a ``SecretStr``, the application must register its type. That JSON has
-all fields, so the names of those that were set travel beside it.
+A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. That
+JSON has all fields, so the names of those that were set travel beside it.
+
+If that JSON would change the model, for example by excluding a field, only the fields of unknown types travel as
+pydantic's JSON. Release 0.9.0 cannot read this form. If even that changes a field, as it does a ``SecretStr``, the
+application must register its type.
 """
 
 from __future__ import annotations
@@ -10,15 +13,35 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
+from .hints import with_mapping_classes
 from .sets import stable
 
 
 def is_model(cls: type) -> bool:
     """Return true for a subclass of ``pydantic.BaseModel``."""
     return issubclass(cls, getattr(sys.modules.get("pydantic.main"), "BaseModel", ())) and hasattr(cls, "model_fields")
+
+
+def is_instance(value: Any, cls: type) -> bool:
+    """Return true for an instance of a model. That of a generic one may have lost its type arguments."""
+    return isinstance(value, vars(cls).get("__pydantic_generic_metadata__", {}).get("origin") or cls)
+
+
+def validated(cls: Any, data: Any) -> Any:
+    """Return the model for plain JSON. The :class:`ValueError` for invalid data does not quote it."""
+    try:
+        return with_stable_sets(cls.model_validate(data))
+    except Exception as error:
+        cause = str(error)
+        if is_validation_error(type(error)):
+            entries = error_args(error)[1:4]
+            cause = "; ".join(f"`{'.'.join(map(str, path))}`: {text}" if path else text for _, text, *path in entries)
+        raise ValueError(f"it is not a valid `{cls.__name__}` ({cause})") from None
 
 
 def state_of(model: Any) -> dict[str, Any]:
@@ -33,6 +56,29 @@ def json_of(model: Any) -> str | None:
         return text if _fields(model.model_validate_json(text)) == _fields(model) else None
     except ValueError:
         return None
+
+
+def split_state_of(model: Any, encode: Callable[[Any], object]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Return the state of a model without the fields that ``encode`` refuses, and pydantic's JSON of those.
+
+    Raises :class:`TypeError` for a field that has neither form.
+    """
+    state, texts = state_of(model), {}
+    for name, value in _fields(model).items():
+        try:
+            encode(value)
+        except TypeError as error:
+            if (text := _json_of_field(type(model), name, value)) is None:
+                raise TypeError(f"in the field `{name}` of `{type(model).__name__}`, {error}") from None
+            texts[name] = text
+            del state["fields"][name]
+    return state, texts
+
+
+def joined_state(cls: Any, state: dict[str, Any], texts: dict[str, str]) -> dict[str, Any]:
+    """Return the state of a model for a result of :func:`split_state_of`. A field that the class lacks is dropped."""
+    parsed = {name: _adapter(cls, name).validate_json(texts[name]) for name in texts if name in cls.model_fields}
+    return {**state, "fields": {**state["fields"], **with_stable_sets(parsed)}}
 
 
 def set_fields_of(model: Any) -> list[Any]:
@@ -52,7 +98,7 @@ def restored(cls: Any, state: dict[str, Any] | str, set_fields: Sequence[Any] = 
             if path in by_path:
                 _mark_as_set(part, by_path[path])
         return with_stable_sets(model)
-    fields = state["fields"]
+    fields = with_mapping_classes(cls, state["fields"])
     for name, field in cls.model_fields.items():
         if name not in fields and field.is_required():
             raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
@@ -91,6 +137,22 @@ def validation_error(cls: Any, title: str = "", *entries: Any) -> Any:
     custom = sys.modules["pydantic_core"].PydanticCustomError
     details = [{"type": custom(*it[:2]), "loc": tuple(it[2:]), "input": None} for it in entries if type(it) is list]
     return cls.from_exception_data(title, details)
+
+
+def _json_of_field(cls: Any, name: str, value: Any) -> str | None:
+    """Return the JSON text that pydantic makes of one field, or ``None`` if that changes it."""
+    with suppress(Exception):
+        adapter = _adapter(cls, name)
+        text: str = adapter.dump_json(value, by_alias=True, round_trip=True, warnings=False).decode()
+        copy = adapter.validate_json(text)
+        if copy == value and set_fields_of(copy) == set_fields_of(value):
+            return text
+    return None
+
+
+@lru_cache(maxsize=1024)
+def _adapter(cls: Any, name: str) -> Any:
+    return sys.modules["pydantic"].TypeAdapter(cls.model_fields[name].annotation)
 
 
 def _mark_as_set(model: Any, names: Sequence[str]) -> None:

@@ -3,8 +3,9 @@
 A value that has a JSON form of its own stays plain. Any other one becomes ``{"$tenure": TYPE, "value": …}``. Inside
 such a value, tuples, enums and the keys of dictionaries keep their types, too.
 
-A text from the network never imports a module and never calls a function that it names. It can only name a registered
-type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already.
+A text from the network never imports a module that it names, and never calls such a function. It can only name a
+registered type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already. An array or a
+table imports numpy or pandas.
 
 The constructor of a dataclass does not run again, and fields that the sender lacks get their defaults.
 """
@@ -28,7 +29,8 @@ from weakref import WeakValueDictionary
 from zoneinfo import ZoneInfo
 
 from .._base.text import json_text
-from . import models
+from . import arrays, frames, models
+from .hints import with_mapping_classes
 from .sets import sort_by, stable
 
 T = TypeVar("T")
@@ -41,6 +43,13 @@ class _Type(NamedTuple):
     name: str
     encode: Callable[[Any], Any]
     decode: Callable[[Any], Any]
+
+
+@dataclasses.dataclass(frozen=True)
+class Exact:
+    """A value whose tuples, enums and keys keep their types, although the values around it are plain."""
+
+    value: Any
 
 
 def register_type(
@@ -146,15 +155,22 @@ def module_name(name: str) -> str:
     return str(main.__spec__.name if main.__spec__ else Path(getattr(main, "__file__", name)).stem)
 
 
+def is_plain_object(value: dict[Any, Any]) -> bool:
+    """Return true if a dictionary travels as a JSON object. In any other one, all keys and values keep their types."""
+    if TAG in value:
+        return False
+    return all(type(key) is str for key in value) or _has_json_keys({without_numpy(key): None for key in value})
+
+
 def _to_json(value: Any, is_exact: bool) -> Any:
     cls = type(value)
-    if cls in _SCALARS:
+    if cls in SCALARS:
         return value
     if cls in _BY_CLASS:
         return _tagged(_BY_CLASS[cls].name, _BY_CLASS[cls].encode(value))
-    if isinstance(value, Enum) and (is_exact or not isinstance(value, _SCALARS)):
+    if isinstance(value, Enum) and (is_exact or not isinstance(value, SCALARS)):
         return _tagged("enum", [_sent_name(cls), value.value])
-    if isinstance(value, _SCALARS):
+    if isinstance(value, SCALARS):
         return value
     if isinstance(value, tuple) and is_exact:
         is_named = hasattr(cls, "_fields")
@@ -164,15 +180,17 @@ def _to_json(value: Any, is_exact: bool) -> Any:
     if isinstance(value, dict):
         has_text_keys = all(type(key) is str for key in value)
         if not has_text_keys and "numpy" in sys.modules:
-            value = {_without_numpy(key): item for key, item in value.items()}
+            value = {without_numpy(key): item for key, item in value.items()}
         if TAG in value or not (has_text_keys or (not is_exact and _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
-    plain = _without_numpy(value)
-    return plain if type(plain) in _SCALARS else _object_to_json(value)
+    if cls is Exact:
+        return _to_json(value.value, is_exact=True)
+    plain = without_numpy(value)
+    return plain if type(plain) in SCALARS else _object_to_json(value)
 
 
-def _without_numpy(value: Any) -> Any:
+def without_numpy(value: Any) -> Any:
     """Return a number or boolean of numpy as that of Python, unless its type is registered. Other values stay."""
     is_number = _is_numpy(value, "generic") and value.dtype.kind in "biuf"
     # The item of a `longdouble` is itself, because a float cannot hold it.
@@ -186,7 +204,7 @@ def _is_numpy(value: object, class_name: str) -> bool:
 
 def _has_json_keys(value: dict[Any, Any]) -> bool:
     """Return true if each key has a text of its own in JSON. ``1`` and ``"1"`` have the same."""
-    if not all(isinstance(key, _SCALARS) for key in value):
+    if not all(isinstance(key, SCALARS) for key in value):
         return False
     return len(json.loads(json.dumps(dict.fromkeys(value)))) == len(value)
 
@@ -204,8 +222,9 @@ def _object_to_json(value: Any) -> dict[str, Any]:
         return _tagged(base.name, base.encode(value))
     if models.is_model(cls):
         return _model_to_json(value)
-    hint = "convert it with `tolist()`, or see" if _is_numpy(value, "ndarray") else "see"
-    raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; {hint} tenure.register_type")
+    if form := arrays.form_of(value) or frames.form_of(value):
+        return _tagged(*form)
+    raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; see tenure.register_type")
 
 
 def _model_to_json(model: Any) -> dict[str, Any]:
@@ -214,7 +233,7 @@ def _model_to_json(model: Any) -> dict[str, Any]:
     except TypeError:
         # A field has a type that only pydantic knows, such as a URL.
         if (text := models.json_of(model)) is None:
-            raise
+            return _tagged("tenure:model-fields", [_sent_name(type(model)), *models.split_state_of(model, to_json)])
         name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
         # Release 0.9.0 unpacks exactly two parts. Of a dictionary, it gets the keys, and so it can read both forms.
         return _tagged("tenure:model", {name: None, text: set_fields} if set_fields else [name, text])
@@ -285,7 +304,7 @@ def _dataclass(parts: tuple[str, dict[str, Any]]) -> Any:
         else:
             raise ValueError(f"the field `{field.name}` of `{name}` is missing")
     value = object.__new__(cls)
-    for attribute, item in attributes.items():
+    for attribute, item in with_mapping_classes(cls, attributes).items():
         if attribute.startswith("__"):
             raise ValueError(f"`{attribute}` is not a field of `{name}`")
         object.__setattr__(value, attribute, item)
@@ -307,6 +326,12 @@ def _model(parts: Any) -> Any:
     return models.restored(cls, state, set_fields)
 
 
+def _split_model(parts: tuple[str, dict[str, Any], dict[str, str]]) -> Any:
+    name, state, texts = parts
+    cls = _class(name, models.is_model)
+    return models.restored(cls, models.joined_state(cls, state, texts))
+
+
 def _model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
     """Return the class name and the state of a model, and the set fields that travel beside its JSON text."""
     if not isinstance(parts, dict):
@@ -314,6 +339,12 @@ def _model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
         return name, state, []
     name, text = sorted(parts, key=lambda key: parts[key] is not None)
     return name, text, parts[text]
+
+
+def _tuple(items: list[Any]) -> tuple[Any, ...]:
+    if not isinstance(items, list):  # An array without items can have any number of rows.
+        raise ValueError("the value of a tuple must be a list")
+    return tuple(items)
 
 
 def _named_tuple(parts: tuple[str, list[Any]]) -> Any:
@@ -365,7 +396,7 @@ def _base64(data: bytes | bytearray) -> str:
     return base64.b64encode(data).decode()
 
 
-_SCALARS = (str, int, float, bool, type(None))
+SCALARS = (str, int, float, bool, type(None))
 
 _BY_CLASS: dict[type, _Type] = {
     datetime: _Type("datetime", _moment_text, _datetime),
@@ -387,12 +418,15 @@ _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
 #: The names that stand for no single class. ``call`` is that of the arguments of a task.
 _RESERVED: dict[str, Callable[[Any], Any] | None] = {
-    "tuple": tuple,
+    "tuple": _tuple,
     "namedtuple": _named_tuple,
     "dict": dict,
     "dataclass": _dataclass,
     "enum": _enum,
     "tenure:model": _model,
+    "tenure:model-fields": _split_model,
+    **arrays.DECODERS,
+    **frames.DECODERS,
     "call": None,
 }
 

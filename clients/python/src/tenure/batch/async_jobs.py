@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .._calls.changes import Changes
 from .._forms.resources import Resources
+from .._submission.foreign import ForeignTask
 from ..attempts import Wait
 from ..tasks import Call
 from .uploads import AddOptions, JobSettings
@@ -78,10 +79,16 @@ class AsyncJob:
             [status] = [status async for status in self._ready(self._job._end(wait, timeout))]
         return status
 
-    async def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> AsyncIterator[Any]:
+    async def results(
+        self,
+        timeout: float | None = None,
+        *,
+        return_exceptions: bool = False,
+        of: Callable[..., Any] | ForeignTask | None = None,
+    ) -> AsyncIterator[Any]:
         """Yield the results in task order, each as soon as it is available."""
         with Wait() as wait:
-            async for result in self._ready(self._job._results(wait, timeout, return_exceptions)):
+            async for result in self._ready(self._job._results(wait, timeout, return_exceptions, of)):
                 yield result
 
     def tasks(self, *, failed: bool = False) -> AsyncIterator[JobTask]:

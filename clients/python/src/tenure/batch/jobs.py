@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections import ChainMap
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -14,9 +15,11 @@ from .._forms.fields import check_options, record, state_of
 from .._forms.resources import Resources
 from .._http import Transport, escape, with_query
 from .._http.polling import PATIENCE, Steps, end_of, poll, ready
+from .._submission.foreign import ForeignTask
+from .._submission.functions import function_of
 from ..attempts import Wait
 from ..errors import Conflict, NotFound, TenureError, Unavailable
-from ..tasks import Call
+from ..tasks import Call, TaskFunction
 from . import uploads
 from .outputs import Absences, whole_result
 from .uploads import AddOptions, JobSettings, NewTask
@@ -44,6 +47,8 @@ class Job:
         self._path = f"/v1/jobs/{escape(name)}"
         #: Held while tasks get their numbers.
         self._adding = threading.RLock()
+        #: The functions of the tasks that this handle has added, by kind. Their results get the annotated types.
+        self._functions: dict[str, TaskFunction[Any, Any]] = {}
         self._reset()
 
     def _reset(self) -> None:
@@ -83,7 +88,7 @@ class Job:
         nodes = self._http.place.nodes
         settings, shared = uploads.describe_settings(options, nodes), given({**options, "on_failure": None})
         signature, closes = uploads.signature_of(shared), options.get("close", False)
-        calls = uploads.calls_of(kind, inputs)
+        calls = map(self._noted, uploads.calls_of(kind, inputs))
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
         if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
@@ -153,15 +158,23 @@ class Job:
         with Wait() as wait:
             return next(ready(self._end(wait, timeout)))
 
-    def results(self, timeout: float | None = None, *, return_exceptions: bool = False) -> Iterator[Any]:
+    def results(
+        self,
+        timeout: float | None = None,
+        *,
+        return_exceptions: bool = False,
+        of: Callable[..., Any] | ForeignTask | None = None,
+    ) -> Iterator[Any]:
         """Yield the results in task order, each as soon as it is available. The results stay in the cluster.
 
         A task without a result raises :class:`TaskFailed`. A command whose stdout cannot be read raises another
         :class:`TenureError`. With ``return_exceptions``, errors are yielded instead of raised. ``timeout`` applies to
         all results together.
+
+        A result has the annotated type of its function if this handle has added that function, or if it is ``of``.
         """
         with Wait() as wait:
-            yield from ready(self._results(wait, timeout, return_exceptions))
+            yield from ready(self._results(wait, timeout, return_exceptions, of))
 
     def tasks(self, *, failed: bool = False) -> Iterator[JobTask]:
         """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks. Does not wait for them."""
@@ -215,6 +228,11 @@ class Job:
             self._reset()
         return existed
 
+    def _noted(self, call: Call[Any]) -> Call[Any]:
+        if function := function_of(call.kind):
+            self._functions[function.kind] = function
+        return call
+
     def _open(self, signature: str, settings: Mapping[str, Any], sample: list[NewTask], total: int | None) -> JobStatus:
         new = {"signature": signature, "description": sample[0]["kind"] if sample else "", "settings": settings}
         status = self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
@@ -226,15 +244,21 @@ class Job:
         for part in uploads.parts_of(tasks):
             try:
                 self._post("tasks", {"first": end, "tasks": part})
-            except Conflict as conflict:
-                if (escaped := [*map(uploads.in_ascii, part)]) == part:
+            except Conflict:
+                if not any(self._accepts(end, form) for form in uploads.earlier_forms(part)):
                     raise
-                try:
-                    self._upload(end, escaped)
-                except Conflict:
-                    raise conflict from None
             end += len(part)
         return range(first, end)
+
+    def _accepts(self, first: int, tasks: list[NewTask]) -> bool:
+        """Send tasks, and return false if the job has other ones with these numbers."""
+        try:
+            for part in uploads.parts_of(tasks):
+                self._post("tasks", {"first": first, "tasks": part})
+                first += len(part)
+        except Conflict:
+            return False
+        return True
 
     def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
         def has_ended(job: Mapping[str, Any]) -> bool:
@@ -249,13 +273,15 @@ class Job:
             raise TimeoutError(f"job `{self.name}` is still {state}: {status.done} of {status.total} are done")
         yield status
 
-    def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool) -> Steps[Any]:
+    def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool, of: object) -> Steps[Any]:
         def can_go_on(page: Mapping[str, Any]) -> bool:
             wait.name("" if _has_news(page) else _obstacle(page["job"]))
             return _has_news(page)
 
         first, end = 1, end_of(timeout)
         absences = Absences(end)
+        given = {} if (function := function_of(of)) is None else {function.kind: function}
+        functions = ChainMap(given, self._functions)
         self._prepare_wait()
         while first:
             page = yield from poll(self._http, self._page(first, ended=True), can_go_on, end, soon=wait.is_reported)
@@ -263,7 +289,7 @@ class Job:
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
                 try:
-                    yield whole_result(self._http, view, absences)
+                    yield whole_result(self._http, view, absences, functions.get(view["kind"]))
                 except TenureError as error:
                     if not return_exceptions or isinstance(error, Unavailable):
                         raise

@@ -10,10 +10,12 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from .._forms.fields import decoded, encoded, result_of
+from .._calls.results import read_result
+from .._forms.fields import decoded, encoded
 from .._http import Transport, escape
 from .._http.polling import PATIENCE
 from ..errors import Invalid, NotFound, TenureError
+from ..tasks import TaskFunction
 
 
 class Absences:
@@ -59,9 +61,11 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Abse
         raise TenureError(f"the {stream} of {view['id']} is damaged", code="compacted", hint="run the task again")
 
 
-def whole_result(http: Transport, view: Mapping[str, Any], absences: Absences) -> Any:
+def whole_result(
+    http: Transport, view: Mapping[str, Any], absences: Absences, function: TaskFunction[Any, Any] | None = None
+) -> Any:
     """Return the result of an ended task. That of a command gets the content of its files."""
-    result, report = result_of(view), report_of(view)
+    result, report = read_result(function, view), report_of(view)
     if report.get("stdout_file"):
         _load(result, view["id"], "stdout", pieces(http, view, "stdout", absences))
     if report.get("stderr_file"):

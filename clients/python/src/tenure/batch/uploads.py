@@ -13,6 +13,7 @@ from typing import Any, TypedDict
 from .._base.text import json_text
 from .._calls.options import TaskOptions
 from .._forms.fields import millis
+from .._forms.released import as_released
 from .._forms.values import with_sorted_sets
 from .._submission.describe import describe, describe_hook, sent_fields
 from ..tasks import Call
@@ -81,6 +82,22 @@ def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[st
 def in_ascii(task: NewTask) -> NewTask:
     """Return a task with the input that earlier versions of the package send: it has escapes for all other letters."""
     return {**task, "payload_text": re.sub("[^\\x00-~]+", lambda run: json.dumps(run[0])[1:-1], task["payload_text"])}
+
+
+def earlier_forms(part: list[NewTask]) -> Iterator[list[NewTask]]:
+    """Yield the other forms in which earlier versions of the package may have sent these tasks."""
+    seen = [part]
+    for convert in (in_ascii, _as_released, lambda task: in_ascii(_as_released(task))):
+        if (form := [*map(convert, part)]) not in seen:
+            seen.append(form)
+            yield form
+
+
+def _as_released(task: NewTask) -> NewTask:
+    try:
+        return {**task, "payload_text": as_released(task["payload_text"])}
+    except (TypeError, ValueError):  # This process cannot decode its own input, such as one of a registered type.
+        return task
 
 
 def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from copy import deepcopy
 from functools import cache, partial
 from typing import Any
 
 from .._base.text import json_text
 from .._forms.arguments import Parameters, is_from_code
+from .._forms.expected import Expected, Remarks, log, warn
 from .._forms.names import Names
-from .._forms.values import TAG, to_json
+from .._forms.values import TAG, Exact, to_json
 from ..batch.hooks import Failure
 from ..tasks import Call
 from ._interfaces import interface_of
-from ._results import envelope_in
+from ._results import envelope_in, parameters_of
 
 
 class Inputs(Parameters):
@@ -22,6 +24,10 @@ class Inputs(Parameters):
     def __init__(self, task: Any) -> None:
         super().__init__(lambda *args, **kwargs: None)
         self._task = task
+
+    @property
+    def result(self) -> Expected:
+        return parameters_of(self._task).result
 
     def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         return super().encode(args, kwargs) if envelope_in(args) else _as_call(args, kwargs)
@@ -34,6 +40,8 @@ class Inputs(Parameters):
             args, kwargs = [], args[0]
         if reason := misfit(self._task, args, kwargs):
             raise ValueError(reason)
+        if not is_from_code(payload, names or {}):
+            parameters_of(self._task).refuse_objects(args, kwargs)
         return args, kwargs
 
     def _names_arguments(self, value: Any) -> bool:
@@ -44,22 +52,61 @@ class Inputs(Parameters):
         """
         if not isinstance(value, dict) or not value or value.keys() >= Failure.__required_keys__:
             return False
-        names = self._without_context()._signature.parameters.keys()
+        names = parameters_of(self._task)._signature.parameters.keys()
         is_named = value.keys() == names if len(names) == 1 else not names.isdisjoint(value)
         return is_named or misfit(self._task, [value], {}) is not None
 
     def _unmarked(self, value: Any) -> list[Any]:
-        return [value] if envelope_in([value]) else self._without_context()._unmarked(value)
+        return [value] if envelope_in([value]) else parameters_of(self._task)._unmarked(value)
 
-    def _without_context(self) -> Parameters:
-        function = self._task.func
-        return Parameters(partial(function, None) if self._task.takes_context else function)
+
+def sent_arguments(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """Return the arguments to encode. Raises :class:`TypeError` if Django or an annotation does not allow one."""
+    remarks: Remarks = []
+    try:
+        arguments = parameters_of(task).expected.each(partial(_sent, task, remarks), args, kwargs)
+    except _Unfit as error:
+        raise TypeError(str(error)) from None
+    warn(remarks)
+    return arguments
+
+
+def received_arguments(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any]]:
+    """Return a copy of the arguments as annotated. Raises :class:`ValueError` if one is invalid."""
+    return parameters_of(task).received(deepcopy(args), deepcopy(kwargs))
+
+
+def sent_result(task: Any, value: Any) -> Any:
+    """Return the value to encode for a result. Raises :class:`TypeError` if Django does not allow it."""
+    remarks: Remarks = []
+    try:
+        value = _sent(task, remarks, parameters_of(task).result, value)
+    except _Unfit as error:
+        remarks.append(str(error))
+        value = interface_of(task).plain(value)
+    log(remarks)
+    return value
+
+
+class _Unfit(Exception):
+    """An annotation refuses a value. Django raises a :class:`ValueError` of its own for invalid bytes."""
+
+
+def _sent(task: Any, remarks: Remarks, expected: Expected, value: Any) -> Any:
+    """Return a value as Django's plain JSON, unless its annotation could not restore it from that."""
+    plain, count = interface_of(task).plain(value), len(remarks)
+    try:
+        if isinstance(sent := expected.sent(value, remarks), Exact):
+            return sent
+        return Exact(value) if len(remarks) == count and expected.is_misfit(plain) else plain
+    except ValueError as error:
+        raise _Unfit(error) from None
 
 
 def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | None:
     """Return the reason if the function of a task certainly cannot take these arguments."""
     try:
-        _parameters_of(task.func).check([None, *args] if task.takes_context else args, kwargs)
+        _with_context(task.func).check([None, *args] if task.takes_context else args, kwargs)
     except TypeError as error:
         return str(error)
     return None
@@ -70,7 +117,7 @@ def bare_input(call: Call[Any]) -> str:
     task: Any = call.kind
     if reason := misfit(task, call.args, call.kwargs):
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
-    return _as_call(*interface_of(task).plain([call.args, dict(call.kwargs)]))
+    return _as_call(*sent_arguments(task, call.args, call.kwargs))
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:
@@ -84,4 +131,4 @@ def _as_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     return json_text({TAG: "call", "args": to_json(args), "kwargs": to_json(kwargs)})
 
 
-_parameters_of = cache(Parameters)
+_with_context = cache(Parameters)

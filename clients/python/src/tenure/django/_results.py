@@ -9,12 +9,16 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from functools import cache, partial
 from typing import Any, TypedDict, cast
 
 from django.conf import settings
 from django.utils import timezone
 
+from .._forms.arguments import Parameters
+from .._forms.expected import log
 from .._forms.fields import date_of, decoded, result_of
+from .._forms.values import Exact
 from ._interfaces import Interface, interface_of
 
 
@@ -60,7 +64,8 @@ def envelope_in(args: Sequence[Any]) -> Envelope | None:
 def split_output(output: Any) -> tuple[Envelope | None, Any]:
     """Return the envelope of an output, if it has one, and the return value."""
     envelope = envelope_in([output.get("envelope")]) if isinstance(output, dict) else None
-    return envelope, output["value"] if envelope else output
+    value = output["value"] if envelope else output
+    return envelope, value.value if isinstance(value, Exact) else value
 
 
 def new_result(task: Any, envelope: Envelope) -> Any:
@@ -107,9 +112,28 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
         # Django counts the attempts by this list.
         worker_ids=[""] * unknown + workers,
         errors=_errors(interface, view),
-        _return_value=split_output(result_of(view))[1] if view["state"] == "done" else None,
+        _return_value=return_value(task, split_output(result_of(view))[1]) if view["state"] == "done" else None,
     )
     return result
+
+
+def parameters_of(task: Any) -> Parameters:
+    """Return the parameters of the function of a task, without that for Django's context."""
+    return _parameters_of(task.func, task.takes_context)
+
+
+@cache
+def _parameters_of(function: Any, takes_context: bool) -> Parameters:
+    return Parameters(partial(function, None) if takes_context else function)
+
+
+def return_value(task: Any, value: Any) -> Any:
+    """Return a decoded value as the task annotates it. An invalid one stays, because Django needs the result."""
+    try:
+        return parameters_of(task).result.received(value, [])
+    except ValueError as error:
+        log([str(error)])
+        return value
 
 
 def update(result: Any, **fields: Any) -> None:

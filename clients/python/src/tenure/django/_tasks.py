@@ -7,7 +7,7 @@ import os
 import socket
 import sys
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
@@ -23,15 +23,15 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
-from .._forms.values import dumps
+from .._forms.values import Exact, dumps
 from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
-from ..errors import Mistake
+from ..errors import Fatal, Mistake
 from ..steps.errors import Suspended, pause_for_input
 from ..tasks import TaskFunction
-from ._inputs import Inputs, bare_call, bare_input, misfit
+from ._inputs import Inputs, bare_call, bare_input, misfit, received_arguments, sent_arguments, sent_result
 from ._interfaces import INTERFACES, interface_of
-from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, update
+from ._results import Envelope, envelope_in, envelope_of, new_result, return_value, split_output, update
 from ._settings import configured
 
 #: Django's tasks by their import paths.
@@ -129,10 +129,11 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
     task = DECLARED[path]
 
     def run(*args: Any, **kwargs: Any) -> Any:
-        result = _start(task, _accept(task, args, kwargs))
+        envelope, call = _accept(task, args, kwargs)
+        result = _start(task, envelope)
         try:
             with Settling(current()):
-                value = _plain(task, _call(result))
+                value = _sendable(task, sent_result, _call(result, *call))
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -144,10 +145,11 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
 
     # The receivers of signals may use the database, which Django does not allow in an event loop.
     async def run_async(*args: Any, **kwargs: Any) -> Any:
-        result = await sync_to_async(_start)(task, _accept(task, args, kwargs))
+        envelope, call = _accept(task, args, kwargs)
+        result = await sync_to_async(_start)(task, envelope)
         try:
             with Settling(current()):
-                value = _plain(task, await state_of(current()).steps.run_async(_call(result)))
+                value = _sendable(task, sent_result, await state_of(current()).steps.run_async(_call(result, *call)))
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -166,17 +168,30 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
     return function
 
 
-def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Envelope:
-    """Return the envelope for an input. The task pauses if it was enqueued by code with other parameters."""
+def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Envelope, tuple[Any, Any]]:
+    """Return the envelope and the annotated arguments for an input.
+
+    The task pauses if it was enqueued by code with other parameters.
+    """
     attempt, envelope = current(), envelope_in(args)
     state_of(attempt).qualifies_errors = True
     if envelope is None:
-        return envelope_of(task, attempt.task, args, kwargs)
+        return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, is_from_code=False)
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
         error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
         pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
     vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
-    return envelope
+    return envelope, _received(task, envelope["args"], envelope["kwargs"], is_from_code=True)
+
+
+def _received(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_from_code: bool) -> tuple[Any, Any]:
+    """Return the arguments as annotated. If one is invalid, the task pauses or fails."""
+    try:
+        return received_arguments(task, args, kwargs)
+    except ValueError as cause:
+        error = Fatal(f"the input does not fit `{task.module_path}`: {cause}")
+        pause_for_input(current(), error, is_from_code=is_from_code)
+        raise error from None
 
 
 def _start(task: Any, envelope: Envelope) -> Any:
@@ -188,20 +203,21 @@ def _start(task: Any, envelope: Envelope) -> Any:
     return result
 
 
-def _call(result: Any) -> Any:
+def _call(result: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
     context = [interface_of(result.task).Context(task_result=result)] if result.task.takes_context else []
-    return result.task.func(*context, *result.args, **result.kwargs)
+    return result.task.func(*context, *args, **kwargs)
 
 
 def _restart(attempt: Attempt, task: Any, envelope: Envelope, /, *args: Any, **kwargs: Any) -> NoReturn:
     """Begin anew with other arguments in the same envelope."""
-    Attempt.restart(attempt, {**envelope, "args": _plain(task, args), "kwargs": _plain(task, kwargs)})
+    sent_args, sent_kwargs = _sendable(task, sent_arguments, args, kwargs)
+    Attempt.restart(attempt, {**envelope, "args": sent_args, "kwargs": sent_kwargs})
 
 
-def _plain(task: Any, value: Any) -> Any:
-    """Return a value as JSON data. If it has no such form, a task with steps pauses."""
+def _sendable(task: Any, prepare: Callable[..., Any], *values: Any) -> Any:
+    """Return values in the form to encode. If they have none, a task with steps pauses."""
     try:
-        return interface_of(task).plain(value)
+        return prepare(task, *values)
     except (TypeError, ValueError) as error:
         if state_of(current()).steps.are_stored:
             raise Mistake(f"a value of `{task.module_path}` cannot be sent: {error}") from error
@@ -218,7 +234,8 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     return output
 
 
-def _succeed(result: Any, value: Any) -> None:
+def _succeed(result: Any, sent: Any) -> None:
+    value = return_value(result.task, sent.value if isinstance(sent, Exact) else sent)
     update(result, status=interface_of(result.task).SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
     announce("task_finished", result)
 

@@ -22,7 +22,7 @@ from .._submission.describe import describe
 from ..errors import Fatal, NotFound, TenureError
 from ..tasks import Call
 from ._commit import on_commit
-from ._inputs import misfit
+from ._inputs import misfit, sent_arguments
 from ._interfaces import INTERFACES, Interface, interface_of
 from ._results import Envelope, envelope_in, envelope_of, new_result, split_output, stored_result
 from ._settings import configured
@@ -71,7 +71,10 @@ class TenureBackend(_Base):
         if reason := misfit(task, args, kwargs):
             logging.getLogger("tenure").warning("the arguments do not fit `%s`: %s", task.module_path, reason)
             envelope["is_mistaken"] = True
-        result, call = new_result(task, envelope), function_of(task.module_path).with_args(envelope)
+        result = new_result(task, envelope)
+        if not reason:
+            envelope["args"], envelope["kwargs"] = sent_arguments(task, args, kwargs)
+        call = function_of(task.module_path).with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}
         new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))
 

@@ -1,0 +1,197 @@
+"""The types that the annotations of a function expect of its arguments and of its result.
+
+A value that its annotation does not describe, such as a text for an ``int``, arrives as it is, with a warning: many
+functions work although their annotations are imprecise. Only invalid JSON for a class is refused.
+"""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import os
+import sys
+import warnings
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+from .hints import Scope
+from .losses import PLAIN, loss_in
+from .shapes import ANY, Notes, Reader, Shape
+from .values import Exact
+
+#: The texts of the warnings about one call or result.
+Remarks = list[str]
+
+
+class Placeholder(dict[str, Any]):
+    """Stands for an object that the cluster supplies later, such as the failure for a hook. It fits any annotation."""
+
+
+class Expected:
+    """The annotation of one parameter, or of a result.
+
+    ``is_certain`` is false if a decorator may convert the value. Then only the types that JSON loses are restored.
+    """
+
+    def __init__(self, subject: str, shape: Shape = ANY, *, is_certain: bool = True) -> None:
+        self.subject, self.shape, self._is_certain = subject, shape, is_certain
+
+    def sent(self, value: Any, remarks: Remarks) -> Any:
+        """Return the value to encode. Raises :class:`ValueError` if the receiver would refuse it."""
+        if type(value) in self.shape.unchanged or type(value) is Placeholder:
+            return value
+        try:
+            notes = self._restore(value, is_sending=True)[1]
+        except RecursionError:
+            return value  # The encoder names the cause.
+        self._remark_misfit(notes, remarks)
+        if notes.is_ambiguous:
+            return Exact(value)
+        if loss := notes.loss or (notes.misfit and not self._is_certain and loss_in(value)):
+            remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")
+        return value
+
+    def received(self, value: Any, remarks: Remarks) -> Any:
+        """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid."""
+        if self.shape is ANY or type(value) in self.shape.unchanged:
+            return value
+        restored, notes = self._restore(value, is_sending=False)
+        self._remark_misfit(notes, remarks)
+        return restored
+
+    def is_misfit(self, value: Any) -> bool:
+        """Return true if the annotation does not describe a decoded value."""
+        return type(value) not in self.shape.unchanged and bool(self._restore(value, is_sending=False)[1].misfit)
+
+    def refuses_object(self, value: Any) -> bool:
+        """Return true for a dictionary in place of a scalar."""
+        return self.shape.is_scalar and self._is_certain and isinstance(value, dict)
+
+    def _restore(self, value: Any, *, is_sending: bool) -> tuple[Any, Notes]:
+        notes = Notes(is_sending=is_sending, converts=self._is_certain)
+        try:
+            return self.shape.restore(value, notes), notes
+        except ValueError as error:
+            if self._is_certain:
+                raise ValueError(f"{self.subject} does not fit its annotation: {error}") from None
+            return value, notes
+
+    def _remark_misfit(self, notes: Notes, remarks: Remarks) -> None:
+        if notes.misfit and self._is_certain:
+            remarks.append(f"{self.subject} does not fit its annotation: {notes.misfit}; correct one of them")
+
+
+class _Unplaced(Expected):
+    """An argument whose parameter is unknown. The receiver cannot restore it, so it travels with all its types."""
+
+    def sent(self, value: Any, remarks: Remarks) -> Any:
+        try:
+            return Exact(value) if loss_in(value) else value
+        except RecursionError:
+            return value
+
+
+class ExpectedArguments:
+    """The annotations of all parameters of a function."""
+
+    def __init__(self, owner: str, signature: inspect.Signature, scope: Scope, *, is_certain: bool) -> None:
+        reader = Reader()
+        self._more_positional = self._more_named = Expected(f"an argument of `{owner}`")
+        self._positional: dict[str, Expected] = {}
+        self._named: dict[str, Expected] = {}
+        for name, one in signature.parameters.items():
+            shape = reader.shape_of(one.annotation, scope)
+            shape = shape.or_none() if one.default is None else shape
+            expected = Expected(f"the argument `{name}` of `{owner}`", shape, is_certain=is_certain)
+            if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
+                self._positional[name] = expected
+            if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
+                self._named[name] = expected
+            if one.kind is one.VAR_POSITIONAL:
+                self._more_positional = expected
+            if one.kind is one.VAR_KEYWORD:
+                self._more_named = expected
+        self._by_place = [*self._positional.values()]
+        self._unchanged = [expected.shape.unchanged for expected in self._by_place]
+        shapes = [it.shape for it in (*self._by_place, *self._named.values(), self._more_positional, self._more_named)]
+        #: True if any parameter has an annotation, and if any has that of a scalar.
+        self.is_annotated = any(shape is not ANY for shape in shapes)
+        self._has_scalar = any(shape.is_scalar for shape in shapes)
+        #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
+        self._may_shift = self.is_annotated and not is_certain
+        #: The shape of the first positional parameter.
+        self.first = (*self._by_place, self._more_positional)[0].shape
+
+    def are_unchanged(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
+        """Return true if a look at the classes of the arguments shows that they need no further work."""
+        if len(args) > len(self._unchanged) or self._may_shift:
+            return False
+        for name, value in kwargs.items():
+            if type(value) not in self._named.get(name, self._more_named).shape.unchanged:
+                return False
+        return all(map(frozenset.__contains__, self._unchanged, map(type, args)))
+
+    def sent(
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], remarks: Remarks
+    ) -> tuple[list[Any], dict[str, Any]]:
+        """Return the arguments to encode. Raises :class:`TypeError` if the receiver would refuse one."""
+        try:
+            return self.each(lambda expected, value: expected.sent(value, remarks), args, kwargs)
+        except ValueError as error:
+            raise TypeError(str(error)) from None
+
+    def received(
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], remarks: Remarks
+    ) -> tuple[list[Any], dict[str, Any]]:
+        """Return decoded arguments as annotated. Raises :class:`ValueError` if one is invalid."""
+        return self.each(lambda expected, value: expected.received(value, remarks), args, kwargs)
+
+    def object_for_scalar(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Expected | None:
+        """Return the first scalar parameter that would get a dictionary."""
+        if not self._has_scalar:
+            return None
+        positional, named = self.each(lambda expected, value: expected.refuses_object(value) and expected, args, kwargs)
+        return next(filter(None, [*positional, *named.values()]), None)
+
+    def each(
+        self, apply: Callable[[Expected, Any], Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> tuple[list[Any], dict[str, Any]]:
+        """Return the arguments after ``apply``, which gets each with its annotation."""
+        known, more = self._by_place, self._more_positional
+        # The positions count only if no parameter is left for a decorator to supply.
+        if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(known):
+            known, more = [], _Unplaced(more.subject)
+        positional = [apply(known[place] if place < len(known) else more, it) for place, it in enumerate(args)]
+        return positional, {name: apply(self._named.get(name, self._more_named), it) for name, it in kwargs.items()}
+
+
+def warn(remarks: Iterable[str]) -> None:
+    """Issue remarks as warnings at the line of the application that has called this package."""
+    for remark in remarks:
+        frame, level = sys._getframe(), 1
+        while frame.f_back and frame.f_code.co_filename.startswith(_PACKAGE):
+            frame, level = frame.f_back, level + 1
+        warnings.warn(remark, RuntimeWarning, stacklevel=level)
+
+
+def log(remarks: Iterable[str]) -> None:
+    """Log each remark once in this process. Unlike a warning, that cannot raise an error in a worker."""
+    for remark in remarks:
+        if remark not in _LOGGED and len(_LOGGED) < LOGGED_MAX:
+            _LOGGED.add(remark)
+            logging.getLogger("tenure").warning("%s", remark)
+
+
+def check_checkpoint(kind: str, state: Any) -> None:
+    """Log a warning if the next attempt would get a checkpoint with other types. It has no annotation."""
+    if type(state) not in PLAIN and (loss := loss_in(state)):
+        log([f"the checkpoint of `{kind}` changes on its way: {loss}; put it in a dataclass to keep its types"])
+
+
+KEEP_TYPES = "to keep its types, annotate it fully, as in `dict[int, tuple[str, int]]`, or see tenure.register_type"
+
+#: The number of different remarks that a process logs.
+LOGGED_MAX = 1000
+
+_LOGGED: set[str] = set()
+_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep

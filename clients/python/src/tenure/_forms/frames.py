@@ -1,0 +1,237 @@
+"""The form of a ``DataFrame`` or a ``Series`` of pandas: its axes, and each column as numpy arrays with its dtype.
+
+A column or an index is a list of the name of its kind and its parts. Each has all its values in the text, except for a
+range, which can only be an axis. So decoding allocates a bounded multiple of the text. Only decoding imports pandas.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from datetime import timedelta, timezone, tzinfo
+from typing import Any
+from zoneinfo import ZoneInfo
+
+from .arrays import CELL_FORMS, SIZE_MAX, cell, check_size, refusal
+
+
+def form_of(value: Any) -> tuple[str, Any] | None:
+    """Return the tag and the parts of a table or a series, or ``None`` for another value. Raises :class:`TypeError`."""
+    if (pandas := sys.modules.get("pandas")) is None or not isinstance(value, (pandas.DataFrame, pandas.Series)):
+        return None
+    if type(value) not in (pandas.DataFrame, pandas.Series):
+        raise refusal(f"a `{type(value).__name__}` would lose its class", "convert it to a `DataFrame` or a `Series`")
+    check_size(f"the `{type(value).__name__}`", max(value.size, len(value)))
+    parts = {
+        "index": _axis_form(value.index),
+        "attrs": cell(dict(value.attrs)),
+        "allows_duplicates": value.flags.allows_duplicate_labels,
+    }
+    if value.ndim == 1:
+        return "tenure:series", {**parts, "name": cell(value.name), "values": _named_form(value.name, value)}
+    columns = [_named_form(name, column) for name, column in value.items()]
+    return "tenure:frame", {**parts, "columns": _axis_form(value.columns), "values": columns}
+
+
+def _named_form(name: Any, column: Any) -> list[Any]:
+    try:
+        return _values_form(column)
+    except TypeError as error:
+        raise TypeError(str(error) if name is None else f"in the column `{name}`, {error}") from None
+
+
+def _values_form(values: Any) -> list[Any]:
+    """Return the form of the values of a series or of a flat index."""
+    import numpy
+    import pandas
+
+    dtype, array = values.dtype, values.array
+    if isinstance(dtype, numpy.dtype):
+        return ["numpy", values.to_numpy()]
+    if isinstance(dtype, pandas.CategoricalDtype):
+        return ["category", array.codes, _index_form(dtype.categories), bool(dtype.ordered)]
+    if isinstance(dtype, pandas.DatetimeTZDtype):
+        return ["zoned", array.tz_convert(None).to_numpy(), _zone_form(dtype.tz)]
+    if isinstance(dtype, pandas.StringDtype):
+        return ["string", array.to_numpy(object, na_value=None).tolist(), dtype.storage, dtype.na_value is pandas.NA]
+    if isinstance(dtype, pandas.PeriodDtype):
+        return ["period", array.asi8, array.freqstr]
+    if isinstance(dtype, pandas.IntervalDtype):
+        return ["interval", _values_form(array.left), _values_form(array.right), array.closed]
+    if type(array) in (pandas.arrays.IntegerArray, pandas.arrays.FloatingArray, pandas.arrays.BooleanArray):
+        return ["nullable", array.to_numpy(dtype.numpy_dtype, na_value=dtype.numpy_dtype.type(0)), array.isna()]
+    raise refusal(f"the dtype `{dtype}` is not supported", "convert it with `astype`")
+
+
+def _values(form: list[Any]) -> Any:
+    """Return a numpy array or an array of pandas."""
+    import pandas
+
+    kind, first, *parts = _listed(form)
+    if kind == "numpy":
+        return _flat(first)
+    if kind == "category":
+        return pandas.Categorical.from_codes(_flat(first), _index(parts[0]), ordered=parts[1])
+    if kind == "zoned":
+        return pandas.DatetimeIndex(_flat(first, "M")).tz_localize(timezone.utc).tz_convert(_zone(parts[0])).array
+    if kind == "string":
+        if not all(item is None or isinstance(item, str) for item in _listed(first)):
+            raise ValueError("a column of strings has another value")
+        return pandas.array(first, dtype=_string_dtype(*parts))
+    if kind == "period":
+        return pandas.arrays.PeriodArray(_flat(first, "i"), dtype=pandas.PeriodDtype(parts[0]))
+    if kind == "interval":
+        return pandas.arrays.IntervalArray.from_arrays(_values(first), _values(parts[0]), closed=parts[1])
+    if kind == "nullable":
+        name = {"b": "BooleanArray", "f": "FloatingArray"}.get(_flat(first).dtype.kind, "IntegerArray")
+        return getattr(pandas.arrays, name)(first, _flat(parts[0], "b"))
+    raise ValueError("a column has an unknown kind; upgrade the package `tenure`")
+
+
+def _string_dtype(storage: str, has_na: bool) -> Any:
+    """Return a dtype for strings. Without pyarrow, pandas keeps the same strings in objects."""
+    import pandas
+
+    options = {} if has_na else {"na_value": float("nan")}
+    try:
+        return pandas.StringDtype(storage, **options)
+    except ImportError:
+        return pandas.StringDtype("python", **options)
+
+
+def _axis_form(index: Any) -> list[Any]:
+    if isinstance(index, sys.modules["pandas"].RangeIndex):
+        return ["range", [int(index.start), int(index.stop), int(index.step)], cell(index.name)]
+    return _index_form(index)
+
+
+def _axis(form: list[Any]) -> Any:
+    import pandas
+
+    if _listed(form)[0] != "range":
+        return _index(form)
+    if len(numbers := range(*_listed(form[1]))) > SIZE_MAX:
+        raise ValueError("an index is too long")
+    return pandas.RangeIndex(numbers.start, numbers.stop, numbers.step, name=form[2])
+
+
+def _index_form(index: Any) -> list[Any]:
+    import pandas
+
+    if isinstance(index, pandas.MultiIndex):
+        return ["levels", [*map(_index_form, index.levels)], [*index.codes], cell([*index.names])]
+    frequency = index.freq if isinstance(index, (pandas.DatetimeIndex, pandas.TimedeltaIndex)) else None
+    if frequency is not None and not _has_name(frequency):
+        raise refusal(f"the frequency {frequency!r} of an index has no name", "remove it with `index.freq = None`")
+    return ["flat", _values_form(index), cell(index.name), None if frequency is None else frequency.freqstr]
+
+
+def _has_name(frequency: Any) -> bool:
+    try:
+        return bool(sys.modules["pandas"].tseries.frequencies.to_offset(frequency.freqstr) == frequency)
+    except ValueError:
+        return False
+
+
+def _index(form: list[Any]) -> Any:
+    import pandas
+
+    if _listed(form)[0] == "levels":
+        _, levels, codes, names = form
+        return pandas.MultiIndex([*map(_index, _listed(levels))], [*map(_flat, _listed(codes))], names=_listed(names))
+    _, values, name, frequency = form
+    array = _values(values)
+    index = pandas.Index(array, dtype=array.dtype, name=name, tupleize_cols=False)
+    return index if frequency is None else type(index)(index, freq=frequency)
+
+
+def _zone_form(zone: tzinfo) -> list[Any]:
+    if isinstance(zone, ZoneInfo) and zone.key:
+        return ["zoneinfo", zone.key]
+    if type(zone) is timezone:
+        offset, name = zone.utcoffset(None), zone.tzname(None)
+        return ["offset", offset, *([] if name == timezone(offset).tzname(None) else [name])]
+    if type(zone).__module__.partition(".")[0] == "pytz":  # Before version 3, pandas uses it for the name of a zone.
+        return ["pytz", name] if (name := getattr(zone, "zone", "")) else ["offset", zone.utcoffset(None)]
+    raise refusal(f"the time zone {zone!r} has no portable name", "use `tz_convert` with a `zoneinfo.ZoneInfo`")
+
+
+def _zone(form: list[Any]) -> Any:
+    kind, first, *name = _listed(form)
+    if kind == "offset":
+        return timezone(first, *name) if name or first != timedelta() else timezone.utc
+    pytz = sys.modules.get("pytz") if kind == "pytz" else None
+    return pytz.timezone(first) if pytz else ZoneInfo(first)
+
+
+def _scalar_form(value: Any) -> tuple[str, Any] | None:
+    """Return the form of a scalar of pandas among objects or as a name: that of a column which has only this value."""
+    if (pandas := sys.modules.get("pandas")) is None:
+        return None
+    if value is pandas.NA or value is pandas.NaT:
+        return "tenure:frame-item", "NA" if value is pandas.NA else "NaT"
+    if isinstance(value, (pandas.Timestamp, pandas.Timedelta, pandas.Period, pandas.Interval)):
+        return "tenure:frame-item", _values_form(pandas.Series([value]))
+    return None
+
+
+def _scalar(form: Any) -> Any:
+    import pandas
+
+    if isinstance(form, str):
+        return {"NA": pandas.NA, "NaT": pandas.NaT}[form]
+    return pandas.Series(_values(form)).iloc[0]
+
+
+def _series(parts: dict[str, Any]) -> Any:
+    index = _axis(parts["index"])
+    series = _column(parts["values"], len(index))
+    series.name = parts["name"]
+    return _finished(series, index, parts)
+
+
+def _frame(parts: dict[str, Any]) -> Any:
+    import pandas
+
+    index, names = _axis(parts["index"]), _axis(parts["columns"])
+    columns = {place: _column(form, len(index)) for place, form in enumerate(_listed(parts["values"]))}
+    frame = pandas.DataFrame(columns, index=pandas.RangeIndex(len(index)))
+    frame.columns = names
+    return _finished(frame, index, parts)
+
+
+def _column(form: list[Any], length: int) -> Any:
+    import pandas
+
+    if len(array := _values(form)) != length:
+        raise ValueError("a column and its index have different lengths")
+    return pandas.Series(array, dtype=array.dtype)
+
+
+def _finished(table: Any, index: Any, parts: dict[str, Any]) -> Any:
+    table.index, table.attrs = index, parts["attrs"]
+    table.flags.allows_duplicate_labels = parts["allows_duplicates"]
+    return table
+
+
+def _flat(array: Any, kind: str | None = None) -> Any:
+    import numpy
+
+    if type(array) is not numpy.ndarray or array.ndim != 1 or kind not in (None, array.dtype.kind):
+        raise ValueError("a column has an invalid array")
+    return array
+
+
+def _listed(parts: Any) -> list[Any]:
+    if not isinstance(parts, list):
+        raise ValueError("a part of a table must be a list")
+    return parts
+
+
+DECODERS: dict[str, Callable[[Any], Any]] = {
+    "tenure:frame": _frame,
+    "tenure:series": _series,
+    "tenure:frame-item": _scalar,
+}
+
+CELL_FORMS.append(_scalar_form)

@@ -1,0 +1,109 @@
+"""The evaluation of annotations that are texts, as under ``from __future__ import annotations``.
+
+``typing.get_type_hints`` fails as a whole for a name that only a type checker imports, and in Python 3.9 for
+``int | None``. Here, only the part that cannot be evaluated becomes ``Any``.
+"""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import sys
+import types
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable
+from functools import lru_cache, partial
+from typing import Annotated, Any, ForwardRef, Literal, Union, get_args, get_origin
+
+#: The global names of the module that contains an annotation.
+Scope = dict[str, Any]
+
+
+def evaluated(annotation: Any, scope: Scope) -> Any:
+    """Return the type for an annotation that may be a text or a forward reference."""
+    if isinstance(annotation, ForwardRef):
+        module = getattr(annotation, "__forward_module__", None)
+        annotation, scope = annotation.__forward_arg__, _scope_of_module(module) if module else scope
+    if not isinstance(annotation, str):
+        return annotation
+    try:
+        return _value_of(ast.parse(annotation.strip(), mode="eval").body, scope)
+    except (SyntaxError, ValueError):
+        return Any
+
+
+def scope_of(owner: Any) -> Scope:
+    """Return the names that the annotations of a function, a class or an alias can use."""
+    while isinstance(owner := inspect.unwrap(owner), partial):
+        owner = owner.func
+    return getattr(owner, "__globals__", None) or _scope_of_module(getattr(owner, "__module__", ""))
+
+
+def fields_of(cls: type) -> dict[str, tuple[Any, Scope]]:
+    """Return the annotations of a class and its bases, each with its scope."""
+    return {name: (it, scope_of(base)) for base in reversed(cls.__mro__) for name, it in _annotations(base).items()}
+
+
+def with_mapping_classes(cls: type, fields: dict[str, Any]) -> dict[str, Any]:
+    """Give the fields that are annotated with a class in ``MAPPINGS`` that class, and return all fields."""
+    for name, build in _mapping_fields(cls).items():
+        if type(fields.get(name)) is dict:
+            fields[name] = build(fields[name])
+    return fields
+
+
+@lru_cache(maxsize=1024)
+def _mapping_fields(cls: type) -> dict[str, Callable[[Any], Any]]:
+    found = {}
+    for name, field in fields_of(cls).items():
+        wanted = evaluated(*field)
+        members = [it for it in get_args(wanted) if it is not type(None)] if get_origin(wanted) in UNIONS else [wanted]
+        only = get_origin(members[0]) or members[0]
+        if len(members) == 1 and isinstance(only, type) and only in MAPPINGS:
+            found[name] = MAPPINGS[only]
+    return found
+
+
+def _value_of(node: ast.expr, scope: Scope) -> Any:
+    try:
+        if isinstance(node, ast.BinOp):
+            return Union[_value_of(node.left, scope), _value_of(node.right, scope)]
+        if isinstance(node, ast.Tuple):
+            return tuple(_value_of(item, scope) for item in node.elts)
+        if isinstance(node, ast.Subscript) and (generic := _value_of(node.value, scope)) is not Literal:
+            if generic is Annotated and isinstance(node.slice, ast.Tuple):
+                return _value_of(node.slice.elts[0], scope)
+            return _subscripted(generic, _value_of(node.slice, scope))
+        return eval(compile(ast.Expression(node), "<annotation>", "eval"), scope)
+    except Exception:
+        return Any
+
+
+def _subscripted(generic: Any, arguments: Any) -> Any:
+    try:
+        return generic[arguments]
+    except TypeError:  # Only its stubs are generic, as with `pandas.Series[int]`.
+        return generic
+
+
+def _annotations(cls: type) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    found = vars(cls).get("__annotations__")
+    return found if isinstance(found, dict) else {}
+
+
+def _scope_of_module(name: str) -> Scope:
+    return getattr(sys.modules.get(name), "__dict__", {})
+
+
+UNIONS = (Union, getattr(types, "UnionType", Union))
+
+#: The classes that travel as a plain dictionary, with their constructors. The factory of a `defaultdict` is lost.
+MAPPINGS: dict[type, Callable[[Any], Any]] = {
+    Counter: Counter,
+    OrderedDict: OrderedDict,
+    defaultdict: partial(defaultdict, None),
+}

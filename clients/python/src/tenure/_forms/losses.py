@@ -1,0 +1,59 @@
+"""The types that a value loses as plain JSON: tuples, keys, enums of texts or numbers, and kinds of dictionaries."""
+
+from __future__ import annotations
+
+import json
+from enum import Enum
+from typing import Any
+
+from .hints import MAPPINGS
+from .values import SCALARS, TAG, decoder_of, is_plain_object, without_numpy
+
+#: The classes that JSON has, other than its containers.
+PLAIN: frozenset[type] = frozenset(SCALARS)
+TEXT: frozenset[type] = frozenset({str})
+
+
+def carried(value: Any) -> Any:
+    """Return a value as its receiver decodes it, without encoding the parts that keep their types."""
+    if type(value) in PLAIN or decoder_of(type(value)):
+        return value
+    if isinstance(value, Enum):
+        return value.value if isinstance(value, SCALARS) else value
+    if isinstance(value, (list, tuple)):
+        return [*map(carried, value)]
+    if isinstance(value, dict):
+        return {key_text(key): carried(it) for key, it in value.items()} if is_plain_object(value) else dict(value)
+    return without_numpy(value)
+
+
+def key_text(key: Any) -> str:
+    """Return the text of a key in a JSON object."""
+    return str.__str__(key) if isinstance(key, str) else json.dumps(without_numpy(key))
+
+
+def loss_in(value: Any) -> str | None:
+    """Return the words for the first part of a value that loses its type, if there is one."""
+    cls = type(value)
+    if cls is list:
+        return _first_loss(value)
+    if cls is dict and TAG not in value and TEXT.issuperset(map(type, value)):
+        return _first_loss(value.values())
+    if cls in PLAIN or decoder_of(cls):
+        return None
+    if isinstance(value, tuple):
+        return f"a `{cls.__name__}` arrives as a list"
+    if isinstance(value, Enum) and isinstance(value, SCALARS):
+        return f"a `{cls.__name__}` arrives as its plain value"
+    if cls in MAPPINGS:
+        return f"a `{cls.__name__}` arrives as a plain dictionary"
+    if isinstance(value, dict) and is_plain_object(value):
+        for key in value:
+            if type(key) is not str and (isinstance(key, Enum) or not isinstance(key, str)):
+                return f"a key of the type `{type(key).__name__}` arrives as a string"
+        return _first_loss(value.values())
+    return _first_loss(value) if isinstance(value, list) else None
+
+
+def _first_loss(items: Any) -> str | None:
+    return None if PLAIN.issuperset(map(type, items)) else next(filter(None, map(loss_in, items)), None)

@@ -1,0 +1,150 @@
+"""The interface of shapes, and the shapes that stand for other ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from enum import Enum
+from functools import cached_property
+from typing import Any
+
+from ..losses import PLAIN, carried, loss_in
+from ..sets import plain_type
+
+
+class Notes:
+    """The mode and the findings of one pass over a value."""
+
+    #: The words for the first part that the annotation does not describe, and that part.
+    misfit: str | None = None
+    stray: Any = None
+    #: The words for the first part that loses its type for good. Only a sender looks for it.
+    loss: str | None = None
+    #: True if the receiver would take the plain JSON for another member of a union. Only a sender looks for that.
+    is_ambiguous = False
+    #: The number of parts that do not have exactly the annotated type. A union chooses the member with the fewest.
+    distance = 0
+
+    def __init__(self, *, is_sending: bool = False, converts: bool = True) -> None:
+        #: True if the value has yet to become JSON.
+        self.is_sending = is_sending
+        #: False if plain JSON must not become a dataclass, a model, a set or a date, because a decorator may want it.
+        self.converts = converts
+
+    def fresh(self, *, is_sending: bool | None = None) -> Notes:
+        """Return empty notes, by default with the same mode."""
+        return Notes(is_sending=self.is_sending if is_sending is None else is_sending, converts=self.converts)
+
+    def add(self, other: Notes) -> None:
+        """Take over the findings for a part."""
+        if self.misfit is None:
+            self.misfit, self.stray = other.misfit, other.stray
+        self.loss = self.loss or other.loss
+        self.is_ambiguous |= other.is_ambiguous
+        self.distance += other.distance
+
+    def reject(self, value: Any, name: str) -> Any:
+        """Note that a value is not of the type with this name, and return it."""
+        if self.misfit is None:
+            self.misfit, self.stray = f"found `{plain_type(value).__name__}` in place of `{name}`", value
+        return value
+
+
+class Shape:
+    """The shape of one annotation. This base class stands for a missing one."""
+
+    name = "Any"
+    #: The classes whose instances need no pass.
+    unchanged: frozenset[type] = PLAIN
+    #: True if no JSON object can stand for a value of this shape.
+    is_scalar = False
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        """Return a value with the annotated types, and leave the given one as it is.
+
+        A part of another kind, such as a text for a number, stays and is noted. Raises :class:`ValueError` for plain
+        JSON of the right kind that is invalid, such as a text that is no date.
+        """
+        if notes.is_sending and (loss := loss_in(value)):
+            notes.loss = notes.loss or loss
+            notes.distance += 1
+        return value
+
+    def or_none(self) -> Shape:
+        """Return the shape for a parameter whose default is ``None``, which older code does not annotate."""
+        return self if type(None) in self.unchanged else OneOf([self, NONE])
+
+
+class Nothing(Shape):
+    """The shape of ``None``."""
+
+    name = "None"
+    unchanged = frozenset({type(None)})
+    is_scalar = True
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        return None if value is None else notes.reject(value, self.name)
+
+
+ANY, NONE = Shape(), Nothing()
+
+
+class Deferred(Shape):
+    """A shape that is read at its first use, because it may contain itself."""
+
+    unchanged = frozenset()
+
+    def __init__(self, name: str, read: Callable[[], Shape]) -> None:
+        self.name, self._read = name, read
+
+    @cached_property
+    def _shape(self) -> Shape:
+        return self._read()
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        return self._shape.restore(value, notes)
+
+
+class OneOf(Shape):
+    """A union. A value gets the member that it is closest to, or the first of several."""
+
+    def __init__(self, members: Sequence[Shape]) -> None:
+        self.name = " | ".join(member.name for member in members)
+        self.is_scalar = all(member.is_scalar for member in members)
+        self._members = [member for member in members if member is not NONE]
+        classes = {cls for member in members for cls in member.unchanged}
+        # The plain value of an enum may fit another member.
+        self.unchanged = frozenset(cls for cls in classes if len(self._members) == 1 or not issubclass(cls, Enum))
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        if type(value) in self.unchanged:
+            return value
+        if len(self._members) == 1:
+            return self._members[0].restore(value, notes)
+        member, restored, found = self._closest(value, notes)
+        if found.misfit and found.stray is value:
+            return notes.reject(value, self.name)
+        notes.add(found)
+        if notes.is_sending and not found.misfit and member is not self._received_as(value, notes):
+            notes.is_ambiguous = True
+        return restored
+
+    def _closest(self, value: Any, notes: Notes) -> tuple[Shape, Any, Notes]:
+        tried, errors = [], []
+        for member in self._members:
+            found = notes.fresh()
+            try:
+                tried.append((member, member.restore(value, found), found))
+            except ValueError as error:
+                errors.append(error)
+                continue
+            if not found.misfit and not found.distance:
+                return tried[-1]
+        if errors and all(found.misfit for _, _, found in tried):
+            raise errors[0]
+        return min(tried, key=lambda it: (bool(it[2].misfit), it[2].stray is value, it[2].distance))
+
+    def _received_as(self, value: Any, notes: Notes) -> Shape | None:
+        try:
+            return self._closest(carried(value), notes.fresh(is_sending=False))[0]
+        except ValueError:
+            return None

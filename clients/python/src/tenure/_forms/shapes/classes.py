@@ -1,0 +1,179 @@
+"""The shapes of classes that are not containers, and of literals."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Callable, Mapping, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import Path, PurePath, PurePosixPath, PureWindowsPath
+from typing import Any
+from uuid import UUID
+
+from .. import models
+from ..losses import PLAIN, carried
+from ..values import decoder_of, without_numpy
+from .base import Notes, Shape
+
+
+class Instance(Shape):
+    """A class whose instances name it in their JSON, or which JSON has itself."""
+
+    def __init__(self, cls: type) -> None:
+        self.name = cls.__name__
+        self.unchanged = frozenset({cls})
+        self.is_scalar = issubclass(cls, _SCALARS)
+        self._cls: Any = cls
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        if type(value) in self.unchanged:
+            return value
+        notes.distance += 1
+        return value if isinstance(value, self._cls) else self._from_other(without_numpy(value), notes)
+
+    def _from_other(self, value: Any, notes: Notes) -> Any:
+        """Return the instance that a value of another class stands for."""
+        fits = isinstance(value, (int, float) if self._cls is float else self._cls)
+        return value if fits else notes.reject(value, self.name)
+
+    def _built(self, build: Callable[[Any], Any], value: Any) -> Any:
+        try:
+            return build(value)
+        except Exception:
+            # The message does not quote the value, because some clients may read failures but not inputs.
+            raise ValueError(f"the `{type(value).__name__}` is not a valid `{self.name}`") from None
+
+
+class Parsed(Instance):
+    """A class in ``PARSERS``, which other languages send as a text."""
+
+    def _from_other(self, value: Any, notes: Notes) -> Any:
+        is_number = self._cls is Decimal and type(value) in (int, float)
+        if notes.converts and (isinstance(value, str) or is_number):
+            return self._built(PARSERS[self._cls], carried(value))
+        return notes.reject(value, self.name)
+
+
+class Member(Instance):
+    """An enum."""
+
+    def _from_other(self, value: Any, notes: Notes) -> Any:
+        plain = carried(value)
+        if plain is None or type(plain) not in PLAIN:
+            return notes.reject(value, self.name)
+        return self._built(self._cls, plain)
+
+
+class Derived(Instance):
+    """A subclass that travels as its base. Only the constructors of numpy and pandas are known to restore it."""
+
+    def __init__(self, cls: type, base: Any) -> None:
+        super().__init__(cls)
+        self.unchanged = frozenset()
+        self.is_scalar = base not in (list, tuple, dict, set, frozenset)
+        self._base = base
+        self._is_restored = cls.__module__.partition(".")[0] in ("numpy", "pandas")
+        self._is_abstract = cls.__module__ == "numpy" and bool(cls.__subclasses__())
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        if isinstance(value, self._cls):
+            if notes.is_sending and not self._is_restored and not decoder_of(self._cls):
+                notes.loss = notes.loss or f"a `{self.name}` arrives as a `{self._base.__name__}`"
+            return value
+        notes.distance += 1
+        plain = carried(value)
+        if not isinstance(plain, (int, float) if self._base is float else self._base):
+            return notes.reject(value, self.name)
+        return self._built(self._cls, plain) if self._is_restored and not self._is_abstract else value
+
+
+class Dataclass(Instance):
+    """A dataclass, which other languages send as an object."""
+
+    def __init__(self, cls: type, fields: Mapping[str, Shape]) -> None:
+        super().__init__(cls)
+        self._fields = fields
+
+    def _from_other(self, value: Any, notes: Notes) -> Any:
+        if not (notes.converts and isinstance(value, dict)):
+            return notes.reject(value, self.name)
+        fields = {name: self._field(name, item, notes) for name, item in value.items()}
+        try:
+            return self._cls(**fields)
+        except Exception as error:
+            raise ValueError(f"the object is not a valid `{self.name}`: {error}") from error
+
+    def _field(self, name: str, value: Any, notes: Notes) -> Any:
+        if name not in self._fields:
+            raise ValueError(f"`{self.name}` has no field `{name}`")
+        found = notes.fresh()
+        try:
+            restored = self._fields[name].restore(value, found)
+            if found.misfit and not (value is None and self._has_default_none(name)):
+                raise ValueError(found.misfit)
+        except ValueError as error:
+            raise ValueError(f"in the field `{name}` of `{self.name}`, {error}") from None
+        found.misfit = None
+        notes.add(found)
+        return restored
+
+    def _has_default_none(self, name: str) -> bool:
+        return any(field.name == name and field.default is None for field in dataclasses.fields(self._cls))
+
+
+class Model(Instance):
+    """A model of pydantic, which validates the plain JSON of other languages itself."""
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        return value if models.is_instance(value, self._cls) else super().restore(value, notes)
+
+    def _from_other(self, value: Any, notes: Notes) -> Any:
+        is_root = getattr(self._cls, "__pydantic_root_model__", False) and value is not None
+        if not (notes.converts and (isinstance(value, dict) or is_root)):
+            return notes.reject(value, self.name)
+        model = models.validated(self._cls, carried(value))
+        notes.distance += 0 if is_root else max(0, len(value) - len(model.model_fields_set))
+        return model
+
+
+class Constants(Shape):
+    """The values of a ``Literal`` that have one class."""
+
+    unchanged = frozenset()
+    is_scalar = True
+
+    def __init__(self, values: Sequence[Any]) -> None:
+        self.name = f"Literal[{', '.join(map(repr, values))}]"
+        self._values = {(type(carried(value)), carried(value)): value for value in values}
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        plain = carried(value)
+        if not isinstance(plain, (*PLAIN, bytes, Enum)) or (type(plain), plain) not in self._values:
+            return notes.reject(value, self.name)
+        constant = self._values[type(plain), plain]
+        notes.distance += type(constant) is not type(value)
+        return constant
+
+
+def _moment(cls: type) -> Callable[[str], Any]:
+    def parse(text: str) -> Any:
+        # Python before 3.11 reads no `Z`, and only three or six decimals.
+        text = re.sub(r"\.\d+", lambda decimals: decimals[0].ljust(7, "0")[:7], re.sub("Z$", "+00:00", text))
+        return (decoder_of(cls) or cls)(text)
+
+    return parse
+
+
+#: The classes that a text can stand for. The text of bytes could have any encoding.
+PARSERS: dict[type, Callable[[Any], Any]] = {
+    datetime: _moment(datetime),
+    time: _moment(time),
+    date: date.fromisoformat,
+    Decimal: lambda value: Decimal(str(value)),
+    UUID: UUID,
+    **{cls: cls for cls in (Path, PurePath, PurePosixPath, PureWindowsPath)},
+}
+
+_SCALARS: tuple[type, ...] = (*PLAIN, *PARSERS, bytes, bytearray, timedelta, Enum)

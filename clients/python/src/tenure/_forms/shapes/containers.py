@@ -1,0 +1,168 @@
+"""The shapes of lists, tuples, sets and dictionaries."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from ..hints import MAPPINGS
+from ..losses import TEXT, key_text, loss_in
+from ..sets import plain_type, stable
+from ..values import decoder_of, is_plain_object
+from .base import ANY, Notes, OneOf, Shape
+
+
+class Container(Shape):
+    """A container class, which may be abstract."""
+
+    unchanged = frozenset()
+
+    def __init__(self, cls: type) -> None:
+        self.name = cls.__name__
+        self._cls: Any = cls
+
+    def restore(self, value: Any, notes: Notes) -> Any:
+        if isinstance(value, self._opened) and not decoder_of(type(value)):
+            return self._restore(value, notes)
+        return value if isinstance(value, self._cls) else notes.reject(value, self.name)
+
+    #: The classes that travel as the JSON container of this shape. Any other value keeps the types of its parts.
+    _opened: tuple[type, ...] = (list, tuple)
+
+    def _restore(self, value: Any, notes: Notes) -> Any:
+        raise NotImplementedError
+
+
+class Items(Container):
+    """A container whose items have one shape, such as ``list[int]``, ``tuple[int, ...]`` or ``Sequence[int]``."""
+
+    def __init__(self, cls: type, item: Shape) -> None:
+        super().__init__(cls)
+        self._item = item
+        self._built: type = next(it for it in (list, tuple, set, frozenset) if issubclass(it, cls))
+
+    def _restore(self, value: Any, notes: Notes) -> Any:
+        is_set = self._built in (set, frozenset)
+        if is_set and not notes.converts:
+            return notes.reject(value, self.name)
+        items = _each(self._item, value, notes)
+        # A tuple that has arrived as one is a sequence, too.
+        keeps_class = not notes.is_sending and type(value) is tuple and isinstance(value, self._cls)
+        built = tuple if keeps_class else self._built
+        notes.distance += plain_type(value) is not built
+        try:
+            return items if type(items) is built else stable(built(items))
+        except TypeError:
+            raise ValueError(f"the items of the list cannot be members of a `{self.name}`") from None
+
+
+class Row(Container):
+    """A tuple with a shape for each position, which may be a named tuple."""
+
+    def __init__(self, cls: type, items: Sequence[Shape]) -> None:
+        super().__init__(cls)
+        self._items = items
+        self._required = len(items) - len(getattr(cls, "_field_defaults", ()))
+
+    def _restore(self, value: Any, notes: Notes) -> Any:
+        if not self._required <= len(value) <= len(self._items):
+            return notes.reject(value, f"{self.name} of {len(self._items)} items")
+        items = [shape.restore(item, notes) for shape, item in zip(self._items, value)]
+        notes.distance += type(value) is not self._cls
+        if self._cls is tuple:
+            return tuple(items)
+        # The fields that the sender lacks get their defaults. A constructor of a subclass has run at the sender.
+        items += [self._cls._field_defaults[name] for name in self._cls._fields[len(items) :]]
+        return tuple.__new__(type(value) if isinstance(value, self._cls) else self._cls, items)
+
+
+class Entries(Container):
+    """A dictionary whose keys have one shape, and whose values have another."""
+
+    _opened = (dict,)
+
+    def __init__(self, cls: type, key: Shape, item: Shape) -> None:
+        super().__init__(cls)
+        self._key, self._item = key, item
+
+    def _restore(self, value: Any, notes: Notes) -> Any:
+        if type(value) is self._cls is dict and self._is_unchanged(value):
+            return value
+        if notes.is_sending and not is_plain_object(value):
+            # It travels with all its types, so the receiver gets what this pass sees.
+            restored = self._restore(value, found := notes.fresh(is_sending=False))
+            notes.add(found)
+            return restored
+        keys, items = self._keys(value, notes), _each(self._item, value.values(), notes)
+        build = MAPPINGS.get(self._cls)
+        notes.distance += type(value) is not (self._cls if build else dict)
+        restored = dict(zip(keys, items))
+        return build(restored) if build else restored
+
+    def _is_unchanged(self, value: dict[Any, Any]) -> bool:
+        has_text_keys = str in self._key.unchanged and TEXT.issuperset(map(type, value))
+        return has_text_keys and self._item.unchanged.issuperset(map(type, value.values()))
+
+    def _keys(self, keys: Collection[Any], notes: Notes) -> Iterable[Any]:
+        """Return the restored keys, or the given ones unless all of them fit and remain distinct."""
+        if self._key is ANY:
+            notes.loss = notes.loss or (loss_in(dict.fromkeys(keys)) if notes.is_sending else None)
+            return keys
+        if str in self._key.unchanged and TEXT.issuperset(map(type, keys)):
+            return keys
+        found = notes.fresh(is_sending=False)
+        restored = [self._restore_key(key, found) for key in keys]
+        if not found.misfit and len(set(restored)) < len(keys):
+            found.reject(keys, f"{self.name} with distinct keys")
+        if notes.is_sending and not found.misfit and isinstance(self._key, OneOf):
+            received = (self._restore_key(key_text(key), found.fresh()) for key in keys)
+            found.is_ambiguous = any(type(it) is not type(key) for it, key in zip(received, restored))
+        notes.add(found)
+        return keys if found.misfit else restored
+
+    def _restore_key(self, key: Any, notes: Notes) -> Any:
+        for reading in _readings(key):
+            with suppress(ValueError):
+                restored = self._key.restore(reading, found := notes.fresh())
+                if not found.misfit:
+                    notes.distance += found.distance + (reading is not key)
+                    return restored
+        return notes.reject(key, f"{self._key.name} as a key")
+
+
+class Fields(Container):
+    """A ``TypedDict``. Missing and unknown keys count only for the choice in a union."""
+
+    _opened = (dict,)
+
+    def __init__(self, cls: Any, fields: Mapping[str, Shape]) -> None:
+        super().__init__(dict)
+        self.name = cls.__name__
+        self._fields, self._required = fields, cls.__required_keys__
+
+    def _restore(self, value: Any, notes: Notes) -> Any:
+        notes.distance += _PER_KEY * (len(self._required - value.keys()) + len(value.keys() - self._fields.keys()))
+        if notes.is_sending and is_plain_object(value):
+            notes.loss = notes.loss or loss_in(dict.fromkeys(value))
+        return {key: self._fields.get(key, ANY).restore(item, notes) for key, item in value.items()}
+
+
+def _each(shape: Shape, items: Collection[Any], notes: Notes) -> Collection[Any]:
+    if (shape is ANY and not notes.is_sending) or shape.unchanged.issuperset(map(type, items)):
+        return items
+    return [shape.restore(item, notes) for item in items]
+
+
+def _readings(key: Any) -> Iterable[Any]:
+    """Yield a key, and then the number or constant that has this text in JSON."""
+    yield key
+    if type(key) is str and not key.startswith(("[", "{", '"')):
+        with suppress(ValueError):
+            if json.dumps(scalar := json.loads(key)) == key:
+                yield scalar
+
+
+#: The distance for a missing or unknown key. The keys say more about a dictionary than the types of its values do.
+_PER_KEY = 1 << 20

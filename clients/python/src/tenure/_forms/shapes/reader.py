@@ -1,0 +1,144 @@
+"""The translation of annotations into shapes. An annotation that it does not understand accepts all values."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import sys
+from collections import Counter, abc
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Annotated, Any, ForwardRef, Literal, get_args, get_origin
+from uuid import UUID
+
+from .. import models
+from ..hints import MAPPINGS, UNIONS, Scope, evaluated, fields_of, scope_of
+from .base import ANY, NONE, Deferred, OneOf, Shape
+from .classes import PARSERS, Constants, Dataclass, Derived, Instance, Member, Model, Parsed
+from .containers import Entries, Fields, Items, Row
+
+
+class Reader:
+    """Reads the annotations of one function. No cache outlives it, because a notebook may define a name again."""
+
+    def __init__(self) -> None:
+        #: The shapes of classes, aliases and texts, each with the object whose address is in its key.
+        self._named: dict[tuple[Any, int], tuple[Shape, Any]] = {}
+
+    def shape_of(self, annotation: Any, scope: Scope) -> Shape:
+        """Return the shape of an annotation."""
+        try:
+            return self._read(annotation, scope)
+        except Exception:  # An annotation can be any object.
+            return ANY
+
+    def _read(self, annotation: Any, scope: Scope) -> Shape:
+        origin, arguments = get_origin(annotation), get_args(annotation)
+        if origin in UNIONS:
+            return OneOf([self.shape_of(argument, scope) for argument in arguments])
+        if origin is Literal:
+            classes = dict.fromkeys(map(type, arguments))
+            return OneOf([Constants([it for it in arguments if type(it) is cls]) for cls in classes])
+        if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
+            return self.shape_of(arguments[0], scope)
+        if origin in (abc.Awaitable, abc.Coroutine):
+            return self.shape_of(arguments[-1], scope)
+        if isinstance(annotation, (str, ForwardRef)):
+            text = annotation if isinstance(annotation, str) else annotation.__forward_arg__
+            return self._once(text, scope, lambda: self.shape_of(evaluated(annotation, scope), scope))
+        if annotation is None or annotation is type(None):
+            return NONE
+        if isinstance(cls := origin or annotation, type):
+            return self._of_class(cls, annotation, scope)
+        if isinstance(annotation, dataclasses.InitVar):
+            return self.shape_of(annotation.type, scope)
+        if hasattr(annotation, "__supertype__"):
+            return self.shape_of(annotation.__supertype__, scope)
+        if hasattr(cls, "__value__"):
+            return self._once(repr(annotation), cls, lambda: self.shape_of(_aliased(cls, arguments), scope_of(cls)))
+        return ANY
+
+    def _of_class(self, cls: Any, annotation: Any, scope: Scope) -> Shape:
+        def argument(place: int) -> Shape:
+            return self.shape_of(arguments[place], scope) if place < len(arguments) else ANY
+
+        arguments = get_args(annotation)
+        if cls is tuple and _has_fixed_length(annotation):
+            return Row(tuple, [] if arguments == ((),) else [*map(argument, range(len(arguments)))])
+        if cls in _OF_ITEMS:
+            return Items(cls, argument(0))
+        if cls in _OF_ENTRIES:
+            return Entries(cls, argument(0), ANY if cls is Counter else argument(1))
+        if cls in (object, inspect.Parameter.empty) or _is_unchecked(cls):
+            return ANY
+        return self._once(cls.__name__, cls, lambda: self._of_plain_class(cls))
+
+    def _of_plain_class(self, cls: Any) -> Shape:
+        if issubclass(cls, Enum):
+            return Member(cls)
+        if models.is_model(cls):
+            return Model(cls)
+        if dataclasses.is_dataclass(cls):
+            return Dataclass(cls, self._fields(cls))  # type: ignore[arg-type]
+        if hasattr(cls, "__required_keys__"):
+            return Fields(cls, self._fields(cls))
+        if issubclass(cls, tuple) and hasattr(cls, "_fields"):
+            fields = self._fields(cls)
+            return Row(cls, [fields.get(name, ANY) for name in cls._fields])
+        if cls in PARSERS:
+            return Parsed(cls)
+        base = _base_of(cls)
+        return Instance(cls) if base in (None, cls) else Derived(cls, base)
+
+    def _fields(self, cls: type) -> dict[str, Shape]:
+        return {name: self.shape_of(*field) for name, field in fields_of(cls).items()}
+
+    def _once(self, name: str, owner: Any, read: abc.Callable[[], Shape]) -> Shape:
+        """Return the shape for a name. While it is being read, a part that has the same name refers to it."""
+        key = name, id(owner)
+        if key not in self._named:
+            self._named[key] = Deferred(name, lambda: self._named[key][0]), owner
+            shape = ANY
+            with suppress(Exception):
+                shape = read()
+            self._named[key] = ANY if shape is self._named[key][0] else shape, owner
+        return self._named[key][0]
+
+
+def _aliased(alias: Any, arguments: tuple[Any, ...]) -> Any:
+    """Return the value of a ``type`` statement."""
+    given = dict(zip(alias.__type_params__, arguments))
+    used = getattr(alias.__value__, "__parameters__", ()) if given else ()
+    return alias.__value__[tuple(given.get(it, Any) for it in used)] if used else alias.__value__
+
+
+def _has_fixed_length(annotation: Any) -> bool:
+    arguments = get_args(annotation)
+    if not arguments:
+        return repr(annotation).endswith("[()]")
+    return arguments[-1] is not Ellipsis and not any(repr(it).startswith(("*", "typing.Unpack")) for it in arguments)
+
+
+def _is_unchecked(cls: type) -> bool:
+    """Return true for a class that says too little about its instances, such as a protocol or ``Hashable``."""
+    return getattr(cls, "_is_protocol", False) or cls.__module__ in ("typing", "typing_extensions", "collections.abc")
+
+
+def _base_of(cls: type) -> type | None:
+    """Return the class as which the instances of a class travel, unless they name their own."""
+    if (numpy := sys.modules.get("numpy")) and issubclass(cls, numpy.generic):
+        kinds = (numpy.bool_, bool), (numpy.integer, int), (numpy.number, float), (str, str)
+        return next((base for kind, base in kinds if issubclass(cls, kind)), None)
+    return next((base for base in cls.__mro__ if base in _BASES), None)
+
+
+_QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
+
+_OF_ITEMS = {list, tuple, set, frozenset, abc.Set, abc.MutableSet}
+_OF_ITEMS |= {abc.Iterable, abc.Collection, abc.Reversible, abc.Sequence, abc.MutableSequence}
+_OF_ENTRIES = {dict, abc.Mapping, abc.MutableMapping, *MAPPINGS}
+
+_BASES = {bool, int, float, str, bytes, list, tuple, dict, set, frozenset}
+_BASES |= {datetime, date, time, timedelta, Decimal, UUID}

@@ -1,0 +1,1 @@
+"""Tests of arguments and results: annotations, arrays and tables."""

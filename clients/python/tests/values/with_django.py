@@ -1,0 +1,57 @@
+"""Random annotated values through Django's tasks. This is a program, because Django's settings are global."""
+
+import warnings
+from importlib import import_module
+from importlib.util import find_spec
+
+import django
+from django.conf import settings
+
+from values.drawn import AMBIGUOUS, PLAIN, TAGGED, described, draw, echo_of
+
+settings.configure(
+    INSTALLED_APPS=["tenure.django"], TASKS={"default": {"BACKEND": "tenure.django.backend.TenureBackend"}}
+)
+django.setup()
+interface = import_module("django.tasks" if find_spec("django.tasks") else "django_tasks")
+
+CASES = [draw(seed, [*PLAIN, *AMBIGUOUS]) for seed in range(40)]
+ECHOES = [interface.task(echo_of(wanted, f"echo_{seed}")) for seed, (_, wanted) in enumerate(CASES)]
+
+
+@interface.task(takes_context=True)
+def purge(context, force: bool = False):
+    return force
+
+
+def is_refused(send, *args):
+    try:
+        send(*args)
+    except TypeError:
+        return True
+    return False
+
+
+def main():
+    import tenure.django.testing
+
+    warnings.filterwarnings("error", "the argument")
+    with tenure.django.testing.cluster() as client:
+        sent = [(echo.enqueue(value), client.submit(echo, value)) for echo, (value, _) in zip(ECHOES, CASES)]
+        for (result, task), (value, wanted) in zip(sent, CASES):
+            tenure.django.task_of(result).result(60)
+            result.refresh()
+            for copy in (result.return_value, task.result(60)):
+                assert described(copy) == described((value, described(value))), (wanted, copy)
+        assert all(is_refused(ECHOES[0].enqueue, value) for value, _ in TAGGED)
+        assert client.submit(purge.module_path, {"force": False}).result(60) is False
+        try:
+            client.submit(purge.module_path, {"froce": False}).result(60)
+        except tenure.TaskFailed as error:
+            assert "cannot be a JSON object" in str(error), error
+        else:
+            raise AssertionError("an object was taken for a boolean")
+
+
+if __name__ == "__main__":
+    main()
