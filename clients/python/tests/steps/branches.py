@@ -234,6 +234,23 @@ def evolving(case: str) -> Any:
 
 
 @tenure.task(retries=0)
+async def asking_again() -> list[bool]:
+    run = tenure.current()
+    answers = await asyncio.gather(*(run.patched_async("v2") for _ in range(3)))
+    await wake_again()
+    return [*answers, run.patched("v2")]
+
+
+@tenure.task(retries=0)
+def screened(case: str) -> None:
+    run = tenure.current()
+    run.step("reserve", text, undo=pack.with_args(0))
+    SEEN[case].append(run.patched("screening"))
+    run.step("payout", SEEN[case].append, "payout")
+    raise tenure.Fatal("declined")
+
+
+@tenure.task(retries=0)
 def add_up(left: int, total: int = 0) -> int:
     run = tenure.current()
     total += run.step("add", int, left)

@@ -222,3 +222,8 @@ def read_undone() -> Any:
 def refund_by_value() -> None:
     tenure.current().step("charge", text, undo=read_undone.with_args())
     raise tenure.Fatal("declined")
+
+
+@tenure.task(retries=0)
+def check_patch() -> bool:
+    return tenure.current().patched("v2")

@@ -53,6 +53,9 @@ class Anywhere:
         assert self.finish(branches.evolving.with_args("evolving")) == [False, True]
         assert self.finish(branches.evolving.with_args("evolving")) == [True, True]
 
+    def test_a_patch_can_be_checked_again(self) -> None:
+        assert self.finish(branches.asking_again.with_args()) == [True] * 4
+
     def test_a_child_can_restart_with_a_new_input(self) -> None:
         with mock.patch("tenure._workflows.children.logging") as logging:
             assert self.finish(branches.batches.with_args()) == [6, 1, 3] and not logging.mock_calls
@@ -172,6 +175,12 @@ class WithCluster(Anywhere, cases.Base):
             self.until(lambda: not task.status().get("is_closing"))  # noqa: B023
             SEEN[case].append("mended")
             task.replay().result(60)
+
+    def test_a_replay_that_keeps_a_step_keeps_the_patch_before_it(self) -> None:
+        task = self.client.submit(branches.screened, "screened")
+        self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))
+        self.assertRaisesRegex(tenure.TaskFailed, "declined", task.replay(keep_steps="payout").result, 60)
+        assert SEEN["screened"] == [True, "payout", True]
 
     def test_a_new_source_reaches_a_sleeping_task(self) -> None:
         task = self.client.submit(branches.decide, "decide")

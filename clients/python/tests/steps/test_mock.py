@@ -137,6 +137,12 @@ class InThreads(Mocked, cases.InThreads):
             self.check_pause(task, "", "decide a race with `first`")
         assert "race of asyncio" in str(logs.output) and not SEEN[task.id]
 
+    def test_a_patch_is_a_plain_step_in_an_older_cluster(self) -> None:
+        for detail in ("unknown field `is_patch`", "this needs cluster version 10"):
+            self.answer("/store", (422, {"code": "invalid", "detail": detail}))
+            assert self.client.submit(events.check_patch).result(60) is True
+            assert "is_patch" not in dict(self.cluster.bodies)["store"]
+
     def test_an_undo_task_pauses_if_the_cluster_does_not_name_its_step(self) -> None:
         known = len(self.notes)
         self.client.submit(events.refund_by_value)

@@ -153,9 +153,8 @@ class ClusterStore(TaskRequests):
             held = name if verb == "store" else None
             record: Record = self._insist("POST", f"{self._path}/{verb}", body, held=held)["step"]
         except TenureError as error:
-            # A node of release 0.8.0 refuses this field.
-            if "error_detail" in fields and is_unknown_field(error):
-                return self._change(name, kind, verb, {key: it for key, it in fields.items() if key != "error_detail"})
+            if not OPTIONAL.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
+                return self._change(name, kind, verb, {key: it for key, it in fields.items() if key not in OPTIONAL})
             if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
                 why = f"the step `{name}` needs cluster version 9; the task resumes once all nodes are upgraded"
                 raise Suspended(blamed(name, kind), why) from None
@@ -179,7 +178,7 @@ class ClusterStore(TaskRequests):
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                if needs_upgrade(error) and not _needs_version_9(body or {}):
+                if needs_upgrade(error) and not (_needs_version_9(body or {}) or "is_patch" in (body or {})):
                     note = "the step waits for an upgrade"
                 elif held is not None and error.code == "quota":
                     note, shortest, longest = f"the step `{held}` waits for free space", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
@@ -222,6 +221,9 @@ def _pause(name: str, trouble: str, error: TenureError) -> BaseException:
     """Return the ending for an error that is not that of the task. A failure could undo its steps."""
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
+
+#: The fields that a step can do without. They were added in releases 0.9.0 and 0.10.0, and older nodes refuse them.
+OPTIONAL = frozenset({"error_detail", "is_patch"})
 
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02

@@ -58,6 +58,8 @@ class Workflow:
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
         #: The children from :meth:`start` that no operation has waited for.
         self._unawaited: set[str] = set()
+        #: The names that :meth:`patched` has used. Unlike those of other steps, they may be used again.
+        self._patches: set[str] = set()
         #: The last step whose outcome this attempt has stored.
         self._last_saved: str | None = None
 
@@ -90,11 +92,17 @@ class Workflow:
         return value
 
     async def patched(self, name: str, *, is_async: bool = False) -> bool:
-        def is_new() -> bool:
-            return not self._records.has_unreached(self.operations.names)
-
-        is_patched: bool = await self.step(name, is_new, (), {}, None, {}, is_async=is_async)
-        return is_patched
+        is_new = name not in self._patches
+        self._patches.add(name)
+        async with Operation(self.operations, name, is_async, is_new=is_new, has_code=True) as operation:
+            record = await self._known(operation, "run")
+            if record is None or not has_ended(record):
+                await self._begin_work(operation)
+                self.operations.refuse_after_stop()
+                # If several branches ask at once, all get the answer that is stored first.
+                answer = dumps(not self._records.has_unreached(self.operations.names))
+                record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
+            return bool(_step_value(record, None, None))
 
     def _ends_attempt(self, error: Exception, tries: Tries | None) -> bool:
         """Return true if an error of the code is not stored: the task is retried for it, or pauses."""

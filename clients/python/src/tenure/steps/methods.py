@@ -152,7 +152,8 @@ class StepMethods(StepRunner):
 
         Use it to change a workflow while tasks are in progress: ``if run.patched("fraud-check"): run.step(…)``. The
         answer is stored as a step with this name. It is false if earlier attempts have reached any step that this
-        attempt has not reached yet, so use :meth:`patched_async` in a function with concurrent branches.
+        attempt has not reached yet, so use :meth:`patched_async` in a function with concurrent branches. Further calls
+        with the same name return the same answer.
         """
         return blocking(self._workflow().patched(name))
 

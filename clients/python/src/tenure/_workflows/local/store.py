@@ -80,7 +80,8 @@ class LocalStore:
         with self._lock:
             check_limit(len(outcome.get("effects", ())), EFFECTS_MAX, f"effects of the step `{name}`")
             step = self._open(name, "run")
-            self._end(name, "failed" if "error" in outcome else "done", **outcome)
+            if step["state"] == "pending":
+                self._end(name, "failed" if "error" in outcome else "done", **outcome)
             return dict(step)
 
     def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
@@ -173,7 +174,7 @@ class LocalStore:
                 if any(map(self._take_step, [*timers])) or any(map(self._take_signal, [*timers])):
                     continue
                 if (children := next(iter(unstarted), None)) is None:
-                    if not timers or timers[name := min(timers, key=timers.__getitem__)] > end:
+                    if not timers or timers[(name := min(timers, key=timers.__getitem__))] > end:
                         return False
                     self._elapse(name)
                     continue
