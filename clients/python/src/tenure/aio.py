@@ -61,7 +61,11 @@ class AsyncClient:
         # A call keeps its thread until the reply, and must not hold up the other requests.
         self._actor_pool = Pool(ACTOR_REQUESTS, "tenure-actors")
         self._wait_pool = Pool(WAITS, "tenure-waits")
-        self.kv = AsyncKv(self._client.kv, self._pool)
+
+    @property
+    def kv(self) -> AsyncKv:
+        """The key-value store of the cluster."""
+        return AsyncKv(self._client.kv, self._pool)
 
     @property
     def schedules(self) -> AsyncSchedules:
@@ -194,7 +198,7 @@ class AsyncClient:
         """Return a handle for the task with this key, as :meth:`tenure.Client.task_by_key` does."""
         return _for_async(await self._call(self._client.task_by_key, key))
 
-    async def signal(self, task: Task | str, name: str, value: Any) -> None:
+    async def signal(self, task: Task | str, name: str, value: Any = None) -> None:
         """Send a signal to a task, as :meth:`tenure.Task.signal` does."""
         await self._call(self._task(task).signal, name, value)
 

@@ -18,6 +18,7 @@ from ._http import Transport
 from ._http.find import find
 from ._submission.describe import call_of, describe, describe_hook, pop_first, pop_options
 from ._submission.foreign import ForeignTask, adapt
+from ._submission.functions import function_of
 from ._submission.once_keys import submit_once
 from ._submission.overloads import Submit, typed_as
 from ._submission.signals import describe_signal, signal_or_start
@@ -136,8 +137,9 @@ class Client:
         """
         kind, args = pop_first("kind", args, named)
         options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
-        new = describe(call_of(kind, args, named), self.nodes, options)
-        return Task(self._ends, *submit_once(self._http, new))
+        call = call_of(kind, args, named)
+        new = describe(call, self.nodes, options)
+        return Task(self._ends, *submit_once(self._http, new), function=function_of(call.kind))
 
     @overload
     def signal_with_start(
@@ -205,8 +207,9 @@ class Client:
             raise ValueError("`key` cannot be empty, because it identifies the task that gets the signal")
         check_options(options, TaskOptions)
         signal = describe_signal(value, id)
-        new = describe(call_of(kind, (), {}), self.nodes, {**options, "key": key})
-        return Task(self._ends, signal_or_start(self._http, new, name, signal))
+        call = call_of(kind, (), {})
+        new = describe(call, self.nodes, {**options, "key": key})
+        return Task(self._ends, signal_or_start(self._http, new, name, signal), function=function_of(call.kind))
 
     @overload
     def schedule(
@@ -292,7 +295,7 @@ class Client:
         try:
             id = newest_with_key(self._http, key)
         except NotFound:  # A node of an earlier release lacks the route.
-            id = (self.find_task(key) or {}).get("id")
+            id = status.id if (status := self.find_task(key)) else None
         return self.task(id) if id else None
 
     def tasks(self, *, state: str | None = None, kind: str | None = None) -> Iterator[TaskStatus]:

@@ -12,10 +12,11 @@ from ._base.text import json_text, printable
 from ._calls.changes import Changes, changed_fields
 from ._calls.options import RunOptions as RunOptions
 from ._calls.options import SubmitOptions as SubmitOptions
+from ._calls.results import read_result
 from ._calls.status import TaskStatus
 from ._ends import Ends, ReadFuture, check_kind
 from ._forms.arguments import encode
-from ._forms.fields import result_of, state_of
+from ._forms.fields import state_of
 from ._forms.resources import Resources
 from ._forms.values import dumps, to_json, with_sorted_sets
 from ._http import escape
@@ -55,9 +56,16 @@ class Task(Generic[R_co]):
     """A handle for a submitted task. Call :meth:`result` or ``await`` the task to get its result."""
 
     def __init__(
-        self, ends: Ends, id: str, conflict: str | None = None, of: TaskFunction[Any, Any] | None = None
+        self,
+        ends: Ends,
+        id: str,
+        conflict: str | None = None,
+        of: TaskFunction[Any, Any] | None = None,
+        function: TaskFunction[Any, Any] | None = None,
     ) -> None:
         self._of = of
+        #: The function whose annotation applies to the result. Unlike ``of``, it does not refuse another kind.
+        self._function = of or function
         self._conflict = conflict
         self._ends = ends.pinned()
         self._http = self._ends.http
@@ -125,9 +133,9 @@ class Task(Generic[R_co]):
             warnings.warn(message, RuntimeWarning, stacklevel=2)
         if "warning" in found:
             warnings.warn(found["warning"], RuntimeWarning, stacklevel=2)
-        return Task(self._ends, found["replay"], self._conflict, self._of)
+        return Task(self._ends, found["replay"], self._conflict, self._of, self._function)
 
-    def signal(self, name: str, value: Any) -> None:
+    def signal(self, name: str, value: Any = None) -> None:
         """Send the value that :meth:`tenure.Attempt.signal` returns. The task does not have to be waiting yet.
 
         Sending the same value again is harmless. Raises :class:`Conflict` if the signal already has a different value,
@@ -232,11 +240,8 @@ class Task(Generic[R_co]):
 
     def _result_of(self, view: Mapping[str, Any]) -> Any:
         """Return the result in a final status, without the envelope of a framework."""
-        if self._of is None:
-            return result_of(view)
-        check_kind(view, self._of.kind)
-        unwrap = self._of._shown_result
-        return unwrap(result_of(view)) if unwrap else result_of(view)
+        check_kind(view, self._of.kind if self._of else None)
+        return read_result(self._function, view)
 
     def _warn_in_loop(self, coroutine: str) -> None:
         if self._is_for_async and asyncio._get_running_loop() is not None:

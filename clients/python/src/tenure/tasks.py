@@ -41,7 +41,7 @@ R_co = TypeVar("R_co", covariant=True)
 Hook = TypeVar("Hook", bound=Callable[[], object])
 
 
-class TaskFunction(Generic[P, R]):
+class TaskFunction(Generic[P, R_co]):
     """A function that workers can run as a task. Calling it directly runs it in the current process."""
 
     #: A call passes its arguments on unchanged: see ``is_transparent``.
@@ -50,7 +50,7 @@ class TaskFunction(Generic[P, R]):
     @takes(options=TaskOptions)
     def __init__(
         self,
-        function: Callable[P, R],
+        function: Callable[P, R_co],
         *,
         name: str | None = None,
         retry_on: Errors | None = None,
@@ -91,14 +91,14 @@ class TaskFunction(Generic[P, R]):
         MARKED[id(self)] = self
         self._warn_if_displaced()
 
-    def _set_function(self, function: Callable[P, R]) -> None:
+    def _set_function(self, function: Callable[P, R_co]) -> None:
         self.function = function
         self._parameters = Parameters(function)
         self._is_async = inspect.iscoroutinefunction(function)
         #: The same task with the decorators above it.
         self._decorated: TaskFunction[Any, Any] | None = None
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         return self.function(*args, **kwargs)
 
     if not TYPE_CHECKING:
@@ -118,7 +118,7 @@ class TaskFunction(Generic[P, R]):
     def with_args(self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Call[T]: ...
 
     @overload
-    def with_args(self, /, *args: P.args, **kwargs: P.kwargs) -> Call[R]: ...
+    def with_args(self, /, *args: P.args, **kwargs: P.kwargs) -> Call[R_co]: ...
 
     def with_args(self, /, *args: Any, **kwargs: Any) -> Call[Any]:
         """Bind arguments, and return a call to submit. Their names may clash with options, such as ``timeout``."""
@@ -128,7 +128,7 @@ class TaskFunction(Generic[P, R]):
     def delay(self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Task[T]: ...
 
     @overload
-    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R]: ...
+    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R_co]: ...
 
     def delay(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
         """Submit a task through :func:`tenure.default_client`. All arguments go to the function.
@@ -143,7 +143,7 @@ class TaskFunction(Generic[P, R]):
     ) -> Task[T]: ...
 
     @overload
-    async def delay_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R]: ...
+    async def delay_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Task[R_co]: ...
 
     async def delay_async(self, /, *args: Any, **kwargs: Any) -> Task[Any]:
         """Submit a task like :meth:`delay`, without blocking the event loop."""

@@ -10,6 +10,7 @@ from typing import Any
 
 from .._calls.options import fields_of, given, merged
 from .._forms import arguments
+from .._forms.expected import Placeholder
 from .._forms.names import headers_for
 from ..tasks import Call, as_task, flattened, task_of
 from .foreign import adapt
@@ -64,7 +65,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
         hook = Hook(hook)
     if not isinstance(hook, Hook):
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
-    call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [{}], {})
+    call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [Placeholder()], {})
     new = NewHook(describe(call, nodes, hook._options, "on_failure"))
     new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
     if call is not hook._task:

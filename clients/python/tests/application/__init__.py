@@ -1,0 +1,1 @@
+"""Tests of the default client, declared schedules and web applications."""

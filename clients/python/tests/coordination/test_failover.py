@@ -1,0 +1,37 @@
+"""Primitives while the master dies."""
+
+from __future__ import annotations
+
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import tenure.testing
+
+from .shared import LONG, until
+
+
+class Failover(unittest.TestCase):
+    def test_guards_waits_and_watches_outlast_the_master(self):
+        with ThreadPoolExecutor() as threads, tenure.testing.cluster(nodes=3) as cluster:
+            master = cluster.faults.master()
+            client = tenure.Client([*cluster.nodes[master:], *cluster.nodes[:master]], timeout=LONG)
+            with client, client.session(LONG) as session:
+                member = client.group("workers").join("a", session=session)
+                changes = client.group("workers").watch(timeout=LONG)
+                next(changes)
+                change = threads.submit(next, changes)
+                item = threads.submit(client.queue("work").pop, wait=LONG, session=session)
+                passed = threads.submit(client.barrier("start", 2).wait, LONG, session=session)
+                for path in ("/v1/queues/work", "/v1/barriers/start"):
+                    until(lambda path=path: client._http.send("GET", path).json()["waiting"])
+                assert not member.wait_lost(0)
+
+                cluster.faults.kill(master)
+                cluster.faults.master(among=[node for node in range(3) if node != master])
+                assert len(client.group("workers").members()) == 1
+                member.set("b")
+                client.queue("work").push("x")
+                assert client.barrier("start", 2).wait(LONG, session=session).is_leader != passed.result().is_leader
+                assert [one.text for one in change.result().updated] == ["b"]
+                item.result().done()
+                assert member.valid_for > 0
