@@ -74,7 +74,7 @@ def chat(messages: list[str]) -> list[str]:
 
 
 @tenure.task
-def basket(items: dict[str, str]) -> dict[str, str]:
+def basket(items: dict[str, Any]) -> dict[str, Any]:
     run = tenure.current()
     won = run.first("next", "item", "checkout")
     return items if won.name == "checkout" else run.restart({**items, run.key_of("next"): won.value})

@@ -20,6 +20,7 @@ from ._attempt.steps import RunningStep as RunningStep
 from ._calls.options import TaskOptions
 from ._calls.retries import verdict
 from ._fork import PerProcess
+from ._forms.expected import check_checkpoint
 from ._forms.fields import check_options
 from ._forms.names import own_headers
 from ._forms.values import from_json
@@ -200,6 +201,7 @@ class Attempt(StepMethods):
         may already have started.
         """
         self._require_task("this checkpoint is lost", is_harmful=False)
+        check_checkpoint(self.kind, state)
         try:
             self._state.host.save(state)
         except TenureError:

@@ -89,5 +89,5 @@ def workflow(seed: int, names: set[str], ledger: str, past: Any = None) -> tuple
         seen.append(f"{kind}: {value!r}")
         run.sleep(f"boundary-{number}", DAY)
         if dice.random() < 0.2:
-            run.restart(seed, names, ledger, (seen, total, signals))
+            run.restart(seed, names, ledger, [seen, total, signals])
     return seen, total

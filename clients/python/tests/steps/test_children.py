@@ -36,7 +36,12 @@ class Order(TypedDict):
 
 KEYS = [(17, int), ("17", str), (0.5, float), (True, bool), (None, Optional[int]), (Size.SMALL, Size)]
 KEYS += [(Colour.RED, Colour), (3, NewType("Id", int)), (2, Literal[2]), ("2", Union[int, str])]
-LEAVES = [*KEYS, (Shelf(Size.SMALL, {1: 2}), Shelf), ({"place": (1, Colour.RED)}, Order), ({1: 2}, Counter[int])]
+LEAVES = [
+    *KEYS,
+    (Shelf(Size.SMALL, {1: 2}), Shelf),
+    ({"place": (1, Colour.RED)}, Order),
+    (Counter({1: 2}), Counter[int]),
+]
 
 
 def draw(dice: random.Random, depth: int) -> tuple[Any, Any]:

@@ -61,7 +61,7 @@ class InThreads(Mocked, cases.InThreads):
 
     def test_a_step_takes_one_request_and_a_first_attempt_reads_nothing(self) -> None:
         task, plain = self.client.submit(flows.three, 1), self.client.submit(flows.pack, 1)
-        assert (task.result(60), plain.result(60)) == (4, [1, 2])
+        assert (task.result(60), plain.result(60)) == (4, (1, 2))
         assert self.requests_of(task) == [f"POST /v1/tasks/{task.id}/steps/store"] * 3
         assert self.requests_of(plain) == []
 

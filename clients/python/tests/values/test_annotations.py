@@ -22,7 +22,7 @@ import numpy
 import pandas
 from pydantic import BaseModel
 
-import tenure
+import tenure.testing
 from tenure._calls.results import dump_result, read_result
 from tenure._forms import expected
 from tenure._forms.arguments import Parameters
@@ -165,6 +165,12 @@ class FromPython(Case):
                 returned(taking(annotation), value)
                 returned(taking(annotation), value)
             assert len(logs.output) == 1 and text in logs.output[0]
+
+    def test_a_checkpoint_that_changes_gets_a_warning(self):
+        save = tenure.task(name="save-counts")(lambda: tenure.current().checkpoint({1: 2}))
+        with self.assertLogs("tenure") as logs:
+            tenure.testing.run(save.with_args())
+        assert "the checkpoint of `save-counts` changes" in logs.output[0]
 
     def test_no_warning_comes_for_a_value_that_arrives_equal_or_as_annotated(self):
         for value in ({"a": [1, None]}, {(1, 2): (3,)}, {(1, 2)}, Folder(date.min, {1: Size.SMALL}), numpy.int8(1)):

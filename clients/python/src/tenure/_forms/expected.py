@@ -12,10 +12,11 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from .hints import Scope
-from .losses import PLAIN, loss_in
+from .losses import loss_in
 from .shapes import ANY, Notes, Reader, Shape
 from .values import Exact
 
@@ -184,8 +185,9 @@ def log(remarks: Iterable[str]) -> None:
 
 def check_checkpoint(kind: str, state: Any) -> None:
     """Log a warning if the next attempt would get a checkpoint with other types. It has no annotation."""
-    if type(state) not in PLAIN and (loss := loss_in(state)):
-        log([f"the checkpoint of `{kind}` changes on its way: {loss}; put it in a dataclass to keep its types"])
+    with suppress(RecursionError):  # The encoder names the cause.
+        if loss := loss_in(state):
+            log([f"the checkpoint of `{kind}` changes on its way: {loss}; put it in a dataclass to keep its types"])
 
 
 KEEP_TYPES = "to keep its types, annotate it fully, as in `dict[int, tuple[str, int]]`, or see tenure.register_type"

@@ -5,13 +5,15 @@ from __future__ import annotations
 import logging
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from .._base.text import printable
 from .._calls.options import TaskOptions, given
+from .._calls.results import typed_result
 from .._forms.annotations import returned_by
 from .._forms.fields import check_options, decoded, result_of
-from .._forms.results import retyped
+from .._submission.functions import function_of
 from ..errors import TaskFailed
 from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call
@@ -100,8 +102,10 @@ def _child_outcome(name: str, view: Child, kind: object) -> Any:
             value = result_of(view)
     except TaskFailed as failure:
         return ChildFailed(failure, step=name)
-    wanted = returned_by(kind)
-    return as_type(name, subject, retyped(value, wanted), wanted, ANNOTATION)
+    if function := function_of(kind):
+        with suppress(ValueError):  # The comparison below names the cause.
+            value = typed_result(function, value)
+    return as_type(name, subject, value, returned_by(kind), ANNOTATION)
 
 
 #: The length of an input in a message, in bytes.

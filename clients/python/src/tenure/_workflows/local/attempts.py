@@ -9,12 +9,12 @@ from typing import Any
 
 from ..._attempt.host import Host
 from ..._attempt.state import Assignment, state_of
-from ..._calls.results import effects_of, output_of
+from ..._calls.results import effects_of, output_of, read_result
 from ..._calls.retries import message_of
-from ..._forms.fields import value_of
+from ..._forms.fields import encoded, value_of
 from ..._forms.values import dumps
 from ...attempts import Attempt, Settling, begun_attempts
-from ...errors import Fatal, Mistake
+from ...errors import Fatal, Invalid, Mistake
 from ...steps.errors import Suspended
 from ...tasks import Call
 from .loop import waiting_tasks
@@ -72,10 +72,19 @@ class ResumingTask(LocalTask, Host):
                     raise
                 continue
             else:
-                return value_of(output)
+                return self._read(output)
             self._go_on_after(attempt, ending)
         remedy = "give it the signal that ends it, or more `attempts`"
         raise Stuck(f"`{self.new['kind']}` has not ended after {self.attempts} attempts; {remedy}")
+
+    def _read(self, output: bytes) -> Any:
+        """Return a result as the caller gets it. The parent of a child reports an invalid one itself."""
+        try:
+            return read_result(self._function, {"id": "t0", "state": "done", **encoded(output, "output")})
+        except Invalid:
+            if self.is_of_step:
+                return value_of(output)
+            raise
 
     def _next_attempt(self, number: int) -> Attempt:
         attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint)
