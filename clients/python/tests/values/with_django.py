@@ -1,5 +1,6 @@
 """Random annotated values through Django's tasks. This is a program, because Django's settings are global."""
 
+import sys
 import warnings
 from importlib import import_module
 from importlib.util import find_spec
@@ -15,7 +16,11 @@ settings.configure(
 django.setup()
 interface = import_module("django.tasks" if find_spec("django.tasks") else "django_tasks")
 
-CASES = [draw(seed, [*PLAIN, *AMBIGUOUS]) for seed in range(40)]
+# Early versions of the backport turn the arguments into JSON before a backend sees them, and refuse bytes.
+IS_EARLY = hasattr(sys.modules.get("django_tasks.utils"), "json_normalize")
+LEAVES = [leaf for leaf in PLAIN if leaf[1] is not bytes] if IS_EARLY else [*PLAIN, *AMBIGUOUS]
+
+CASES = [draw(seed, LEAVES) for seed in range(40)]
 ECHOES = [interface.task(echo_of(wanted, f"echo_{seed}")) for seed, (_, wanted) in enumerate(CASES)]
 
 
