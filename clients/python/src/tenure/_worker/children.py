@@ -68,7 +68,8 @@ class Child:
             self._staged += frames(*messages)
 
     def send(self, *messages: Message) -> None:
-        self.stage(*messages)
+        if messages:
+            self.stage(*messages)
         if not self.is_admitted:
             return
         with self._sending:

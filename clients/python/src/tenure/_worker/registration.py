@@ -98,6 +98,7 @@ class Registration:
     def _poll(self) -> bool:
         """Wait a moment for room, and fill it. Returns false if the worker should end its registration."""
         with self._changed:
+            self._pool.await_round()
             self._changed.wait_for(self._is_poll_due, REPORT_WAIT)
             body, moves = self._next_poll(), self.link.moves
             if not self._is_lost.is_set():
@@ -116,8 +117,7 @@ class Registration:
         """Return the number of attempts that a poll may ask for."""
         if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
             return 0
-        waiting = sum(run.is_waiting for run in self._pool.runs())
-        return self._pool.room() - max(0, waiting - self.link.lent_max)
+        return self._pool.room() - max(0, self._pool.waiting() - self.link.lent_max)
 
     def _next_poll(self) -> dict[str, Any] | None:
         """Return the body of the next poll, if there is room for attempts."""

@@ -43,6 +43,7 @@ from ..messages import (
 from .environments import Environments
 from .orphans import Orphans
 from .processes import LAUNCH_PAUSE, SLOW_START, SPARE_TIME, Plan, Processes, State
+from .rounds import Rounds
 from .runs import Run
 from .stops import Stops
 from .suspects import Suspects
@@ -56,7 +57,8 @@ class Pool:
     """
 
     def __init__(self, plan: Plan, note: Callable[[str], None]) -> None:
-        self.changed = threading.Condition()
+        lock = threading.RLock()
+        self.changed = threading.Condition(lock)
         self.slots = plan.children * plan.slots
         #: The word of the first child that was ready.
         self.ready: Ready | None = None
@@ -76,6 +78,7 @@ class Pool:
         self._environments = Environments(plan, self._processes)
         self._stops = Stops(plan, self._processes, self._retire)
         self._orphans = Orphans(self._processes)
+        self._rounds = Rounds(lock)
         self._children = self._processes.states
         #: The messages that wait for a healthy child. No attempt begins meanwhile, so they are few.
         self._aborted: list[Aborted] = []
@@ -122,18 +125,30 @@ class Pool:
 
     def room(self) -> int:
         """Return the number of attempts that can begin."""
-        states = self._children.values()
-        if any(state.expected and not state.is_ready for state in states):
-            return 0
-        free = sum(self._processes.room(state) for state in states if state.is_serving)
-        return min(free, self.slots - sum(state.busy for state in states))
+        free = busy = 0
+        for state in self._children.values():
+            if state.expected and not state.is_ready:
+                return 0
+            free += self._processes.room(state) if state.is_serving else 0
+            busy += state.busy
+        return min(free, self.slots - busy)
+
+    def waiting(self) -> int:
+        """Return the number of attempts whose slots are lent."""
+        return sum([state.waiting for state in self._children.values()])
 
     def place(self, runs: list[Run]) -> list[Run]:
         """Begin attempts. Returns those that must be handed back, because no process is ready for them."""
         unplaced = [run for run in runs if not self._stage(run)]
         for child in self._children:
             child.send()
+        self._rounds.begin(runs)
         return unplaced
+
+    def await_round(self) -> None:
+        """Wait a moment for the attempts of the last poll, if one poll can then refill all of their processes."""
+        if self.has_prefetched and self._plan.slots == 1:
+            self._rounds.wait()
 
     def _stage(self, run: Run) -> bool:
         is_suspect = self._plan.has_processes and run.start in self._suspects
@@ -144,7 +159,8 @@ class Pool:
         if not state.is_ready and not self._may_await_process(run.start, child):
             state.expected = run.start.task
             return False
-        child.stage(*([] if state.runs else [self._lease]), run.start)
+        child.stage(*([] if state.lease is self._lease else [self._lease]), run.start)
+        state.lease = self._lease
         state.runs[run.start.fence] = run
         state.given += 1
         if state.given == self._plan.max_tasks or (is_suspect and state.env):
@@ -171,6 +187,7 @@ class Pool:
         for child, state in self._children.items():
             if state.runs:
                 child.send(lease)
+                state.lease = lease
 
     def stop(self, runs: list[Run], grace: float, *, may_wait: bool = False) -> None:
         """Ask functions to stop, and end them after this many seconds, or with ``may_wait`` after their neighbours."""
@@ -327,6 +344,7 @@ class Pool:
         if run is not None:
             state.waiting -= run.is_waiting
             run.awaited = ()
+            self._rounds.note_end(run)
             self._stops.forget(run)
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()

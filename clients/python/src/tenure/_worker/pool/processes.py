@@ -11,6 +11,7 @@ from ..children import EXIT_TIME, Child, Listener
 from ..messages import (
     Broken,
     Exit,
+    Lease,
 )
 from .lines import Lines
 from .runs import Run
@@ -44,6 +45,8 @@ class State:
     runs: dict[int, Run] = field(default_factory=dict)
     #: The number of them whose slots are lent.
     waiting: int = 0
+    #: The last lease that it was sent.
+    lease: Lease | None = None
     #: The number of attempts that it has got.
     given: int = 0
     since: float = field(default_factory=now)

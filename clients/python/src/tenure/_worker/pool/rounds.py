@@ -1,0 +1,41 @@
+"""The rounds in which processes with one slot get very short tasks.
+
+A poll costs the supervisor and the node more time than such a task. If each process asked for its next task alone, the
+processes would take turns at waiting for a poll. So the next poll waits a moment for all attempts of the last one.
+"""
+
+from __future__ import annotations
+
+import threading
+
+from ..._base.clock import now
+from .runs import Run
+
+
+class Rounds:
+    """The attempts of the last poll that are still running. The caller holds ``lock``, which is that of the pool."""
+
+    def __init__(self, lock: threading.RLock) -> None:
+        self._ended = threading.Condition(lock)
+        self._runs: set[Run] = set()
+        #: True if the last attempt that has ended was brief. Others are not worth an idle process.
+        self._are_brief = False
+
+    def begin(self, runs: list[Run]) -> None:
+        self._runs = set(runs)
+
+    def note_end(self, run: Run) -> None:
+        self._are_brief = now() - run.since < BRIEF
+        self._runs.discard(run)
+        if not self._runs:
+            self._ended.notify()
+
+    def wait(self) -> None:
+        """Wait for the end of the round, if that is likely to come at once. No round is awaited twice."""
+        if self._runs and self._are_brief:
+            self._ended.wait(BRIEF)
+            self._runs = set()
+
+
+#: Time in seconds up to which an attempt counts as brief, and for which a poll waits at most.
+BRIEF = 0.002
