@@ -9,7 +9,7 @@ from mock_cluster import MockCluster
 import tenure
 from tenure._forms.resources import amounts_of
 from tenure._processes.runtimes import environment_with
-from tenure._worker.command import _offer
+from tenure._worker.command.running import _offer
 from tenure._worker.offer import offer_of
 
 
