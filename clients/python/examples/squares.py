@@ -1,4 +1,4 @@
-"""Runs a function 1,000 times in workers: ``python -m tenure worker squares.py`` starts one."""
+"""Runs a function 1,000 times in workers: ``tenure worker squares.py`` starts one."""
 
 import tenure
 

@@ -1,7 +1,7 @@
 """A Django project that writes an invoice for each order. ``check.py`` runs it, and disturbs it meanwhile.
 
 python manage.py migrate --run-syncdb
-python manage.py tenure_worker --processes auto
+tenure worker manage.py
 python manage.py runserver
 curl -X PUT localhost:8000/orders/7
 """

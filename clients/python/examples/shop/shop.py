@@ -1,6 +1,6 @@
 """A web service that hands work for the processor to workers. ``check.py`` runs it, and kills processes meanwhile.
 
-python -m tenure worker shop.py --processes auto
+tenure worker shop.py
 gunicorn --preload --workers 2 --threads 4 shop:application
 curl 'localhost:8000/receipts?order=7'
 """
