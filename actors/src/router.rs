@@ -8,9 +8,11 @@
 //! * A frame is delivered once or not at all. A request that the router knows it has not delivered is bounced.
 //! * The frames that wait for one link are bounded, and a frame crosses at most [`HOPS_MAX`] links.
 //! * Workers that have joined with a token can neither send nor relay frames.
+//! * A node that shuts down keeps its links for a while if other processes still send through them.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::sharding::{Endpoint, Frame, Request};
@@ -63,6 +65,10 @@ struct Tables {
     queues: HashMap<NodeId, Queue>,
     /// The peer that relays the frames for each node without a link.
     relays: HashMap<NodeId, NodeId>,
+    /// The number of frames that peers have sent, except for the responses to the senders of this process.
+    served: u64,
+    /// True if the links are about to end, so that batches must take another relay.
+    is_draining: bool,
 }
 
 #[derive(Default)]
@@ -81,7 +87,8 @@ enum Unsent {
 impl Router {
     pub(crate) fn new(node: NodeId, links: &Arc<dyn Links>) -> Self {
         let (queues, relays) = Default::default();
-        let tables = Tables { node, links: Arc::downgrade(links), ports: Some(HashMap::new()), queues, relays };
+        let (links, ports) = (Arc::downgrade(links), Some(HashMap::new()));
+        let tables = Tables { node, links, ports, queues, relays, served: 0, is_draining: false };
         Self(Arc::new(Mutex::new(tables)))
     }
 
@@ -127,6 +134,26 @@ impl Router {
         }
     }
 
+    /// Stops relaying batches, and waits until other processes no longer send to this node or through it, for at most
+    /// [`DRAIN_MAX`].
+    ///
+    /// A sender may hear late that a shard has moved. While the links last, its batches are bounced, and it sends them
+    /// again. A batch that is in flight when they end has an unknown outcome, and is dropped.
+    pub(crate) async fn drain(&self) {
+        self.lock().is_draining = true;
+        let silence = async {
+            let mut seen = 0;
+            loop {
+                let served = self.lock().served;
+                if std::mem::replace(&mut seen, served) == served {
+                    return;
+                }
+                tokio::time::sleep(SILENCE).await;
+            }
+        };
+        let _ = tokio::time::timeout(DRAIN_MAX, silence).await;
+    }
+
     /// Ends the deliveries of all endpoints.
     pub(crate) fn close(&self) {
         self.lock().ports = None;
@@ -164,6 +191,7 @@ impl Tables {
         } else if origin != peer && matches!(packet.frame, Frame::Request(_)) {
             self.set_relay(origin, peer);
         }
+        self.served += u64::from(packet.to.node != self.node || matches!(packet.frame, Frame::Request(_)));
         packet.hops = packet.hops.saturating_add(1);
         self.route(packet, Some(peer), credit);
     }
@@ -191,6 +219,9 @@ impl Tables {
         let Ok(bytes) = wire::encode(packet, wire::MAX_MESSAGE).map(Bytes::from) else { return false };
         // Only a batch can be sent again. Those of this process are limited by the buffers of its senders already.
         let is_foreign_batch = came_from.is_some() && matches!(packet.frame, Frame::Request(Request::Deliver(_)));
+        if is_foreign_batch && self.is_draining {
+            return false;
+        }
         let limit = if is_foreign_batch { RELAYED_BYTES } else { QUEUE_BYTES };
         let node = packet.to.node;
         let known_relay = self.relays.get(&node).copied().filter(|relay| Some(*relay) != came_from);
@@ -251,6 +282,12 @@ const QUEUE_BYTES: usize = 128 << 20;
 
 /// The most nodes and clients whose relays are remembered. Clients come and go without notice.
 const RELAYS_MAX: usize = 65_536;
+
+/// The time without frames after which a drain ends. A sender repeats a bounced batch ten times as often.
+const SILENCE: Duration = Duration::from_millis(250);
+
+/// The longest drain. A sender that has no other way to its host never falls silent.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests;

@@ -48,8 +48,9 @@ async fn story(home: &Path, rooms: u64) -> u64 {
             balanced(&client, 3).await;
         })
         .await;
+        let dropped: u64 = authors.iter().map(|author| author.rooms.dropped()).sum();
+        assert_eq!(dropped, 0, "the restart of copy {copy} has lost messages");
     }
-    assert!(authors.iter().all(|author| author.rooms.dropped() == 0), "a rolling restart loses nothing");
     let undisturbed_rounds = authors[0].round;
 
     while_writing(&mut authors, rooms, async {

@@ -207,6 +207,7 @@ impl NodeRuntime {
             ),
         }
         last_work.await;
+        parts.outbound.router().drain().await;
         let mut last_calls = pin!(last_calls);
         let is_quiet = tokio::time::timeout(LAST_CALLS, last_calls.as_mut()).await.is_ok();
         parts.client.close();

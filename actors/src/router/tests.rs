@@ -1,5 +1,8 @@
 //! Routers over links in memory.
 
+use std::pin::{Pin, pin};
+use std::task::{Context, Waker};
+
 use protocol::Fence;
 use protocol::sharding::{Batch, Message, Response};
 
@@ -50,6 +53,10 @@ async fn next(deliveries: &mut Deliveries) -> (Endpoint, Frame) {
     }
 }
 
+fn is_ready(future: Pin<&mut impl Future>) -> bool {
+    future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
 #[tokio::test]
 async fn a_client_reaches_a_host_through_two_relays_and_gets_its_response() {
     let [host, _voter, _member, client] = chain([Role::Node, Role::Node, Role::Node, Role::Client]).await;
@@ -83,6 +90,24 @@ async fn a_relay_bounces_what_a_host_that_reads_nothing_leaves_in_its_queue() {
     // The host's window and the relay's queue take about ten. The exact number depends on when the first frames leave.
     let (_, first) = next(&mut responses).await;
     assert!(matches!(&first, Frame::Responses(all) if matches!(all[..], [Response::Retry(9..=12)])), "{first:?}");
+}
+
+#[tokio::test]
+async fn a_node_that_stops_waits_for_senders_and_relays_only_responses() {
+    let [host, leaving, sender] = chain([Role::Node; 3]).await;
+    assert!(is_ready(pin!(sender.router.drain())), "an unused router delays no shutdown");
+    let ((host, mut requests), (sender, mut responses)) = (host.router.open(1), sender.router.open(2));
+    sender.send(host.address, request(1, 0));
+    next(&mut requests).await;
+    let mut drain = pin!(leaving.router.drain());
+    assert!(!is_ready(drain.as_mut()));
+
+    let handled = Frame::Responses(vec![Response::Handled(1)]);
+    host.send(sender.address, handled.clone());
+    assert_eq!(next(&mut responses).await.1, handled);
+    sender.send(host.address, request(2, 0));
+    assert_eq!(next(&mut responses).await.1, Frame::Responses(vec![Response::Retry(2)]));
+    drain.await;
 }
 
 #[tokio::test]
