@@ -160,7 +160,7 @@ pub(crate) enum Verb {
     /// Set concurrency limits and rate limits for tasks
     #[command(subcommand)]
     Limit(limit::Verb),
-    /// Run an external worker written in any language, list external workers, or drain a worker before a restart
+    /// Run a worker for Python tasks or for any other program, list external workers, or drain a worker before a restart
     #[command(subcommand)]
     Worker(worker::Verb),
     /// Call durable actors; list, show and remove them; replay messages that failed

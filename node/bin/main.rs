@@ -248,6 +248,23 @@ mod tests {
     }
 
     #[test]
+    fn a_worker_needs_only_its_module() {
+        for (written, meant) in [
+            ("worker jobs.py --reload", "worker python jobs.py --reload"),
+            ("--node a:1 worker --slots 8 shop.tasks", "--node a:1 worker python --slots 8 shop.tasks"),
+            ("worker --context ls jobs", "worker python --context ls jobs"),
+            ("worker -o json list", "worker -o json list"),
+            ("worker python ls", "worker python ls"),
+            ("worker drian n1", "worker drian n1"),
+            ("worker --help", "worker --help"),
+            ("submit worker jobs.py", "submit worker jobs.py"),
+        ] {
+            let words = Vec::from_iter(["tenure"].into_iter().chain(written.split(' ')));
+            assert_eq!(read(&words)[1..], Vec::from_iter(meant.split(' ')));
+        }
+    }
+
+    #[test]
     fn what_is_no_list_stays_as_it_is() {
         for words in [
             &["tenure", "session", "open", "--label", "a, b", "--", "--join", "a, b"][..],

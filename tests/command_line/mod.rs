@@ -10,6 +10,7 @@ mod lists;
 mod live_views;
 mod networks;
 mod outputs;
+mod python_worker;
 mod refusals;
 
 pub use outputs::{ask, err, out};

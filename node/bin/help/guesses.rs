@@ -1,15 +1,13 @@
 //! Tips for subcommands and flags that do not exist: the words of other tools, and our own in the wrong place.
 
-use std::path::Path;
-
 use api::client::DEFAULT_NODE;
 use clap::Command;
 
 /// Returns the tips for an unknown subcommand. `before` has the arguments between `tenure` and it.
 pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<String> {
     let (command, path) = innermost(tenure, before);
-    if let Some(tip) = tip_for_other_program(&path, word) {
-        return vec![tip];
+    if path.is_empty() && ["ui", "web", "dashboard"].contains(&word) {
+        return vec![tip_for_web_ui()];
     }
     let tips = known(GUESSES, &format!("{path}{word}"));
     let owners = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
@@ -17,18 +15,11 @@ pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<Strin
     if tips.is_empty() && !places.is_empty() { vec![format!("use {}", places.join(" or "))] } else { tips }
 }
 
-/// Returns a tip if the guess needs a program other than `tenure`: Python or a browser.
-fn tip_for_other_program(path: &str, word: &str) -> Option<String> {
-    match (path, word) {
-        ("worker ", file) if Path::new(file).extension().is_some_and(|extension| extension == "py") => {
-            Some(format!("to run the tasks in a Python file, use 'python3 -m tenure worker {file}'"))
-        }
-        ("", "ui" | "web" | "dashboard") => Some(format!(
-            "every node serves the web UI, by default at http://{DEFAULT_NODE}/ui; 'tenure node ls' shows the HTTP \
-             address of each node"
-        )),
-        _ => None,
-    }
+fn tip_for_web_ui() -> String {
+    format!(
+        "every node serves the web UI, by default at http://{DEFAULT_NODE}/ui; 'tenure node ls' shows the HTTP address \
+         of each node"
+    )
 }
 
 /// Returns the tips for an unexpected argument. `words` has all arguments after `tenure`.

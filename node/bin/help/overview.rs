@@ -60,7 +60,7 @@ pub(super) const EVERYDAY: [Group; 4] = [
             ("cancel", "Cancel tasks"),
             ("task", "Show, signal and replay tasks; search their history"),
             ("schedule", "Run a command on a schedule, like cron"),
-            ("worker", "Run tasks with a program in any language"),
+            ("worker", "Run tasks with Python or any other program"),
         ],
     ),
     (

@@ -1,7 +1,7 @@
 //! Tests that the help is complete, and that its examples are valid.
 
 use clap::{Command, CommandFactory as _};
-use cli::shell::words::forgiving;
+use cli::shell::words::{arguments, forgiving};
 
 use super::*;
 use crate::Cli;
@@ -31,7 +31,8 @@ fn words(line: &str) -> Vec<&str> {
 
 /// Returns the full name of the command that a line runs.
 fn parsed(tenure: &mut Command, line: &str) -> String {
-    let matches = tenure.try_get_matches_from_mut(words(line)).unwrap_or_else(|error| panic!("{line}\n{error}"));
+    let words = arguments(tenure, words(line).into_iter().map(Into::into));
+    let matches = tenure.try_get_matches_from_mut(words).unwrap_or_else(|error| panic!("{line}\n{error}"));
     let levels = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
     levels.map(|(name, _)| name).collect::<Vec<_>>().join(" ")
 }
@@ -210,7 +211,6 @@ fn other_tips_name_the_place_of_a_word_or_mend_a_typo() {
         ("lock x echo", Some("put '--' before the command, as in '-- echo ...'")),
         ("lock x y -- echo", None),
         ("kv get a b", None),
-        ("worker jobs.py", Some("to run the tasks in a Python file, use 'python3 -m tenure worker jobs.py'")),
         ("leader", Some("to show the master, which is the Raft leader, use 'tenure master show'")),
         ("mission", None),
         ("run --rm true", None),

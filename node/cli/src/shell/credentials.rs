@@ -7,6 +7,7 @@
 //!
 //! * A token is never an argument, because every user of a machine can see the arguments of all processes.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -44,6 +45,16 @@ pub struct SecretArgs {
 }
 
 impl CredentialArgs {
+    /// Returns these flags as arguments for another program.
+    pub(crate) fn flags(&self) -> impl Iterator<Item = &OsStr> {
+        let flags = [
+            ("--token-file", self.token_file.as_deref().map(Path::as_os_str)),
+            ("--ca", self.ca.as_deref().map(Path::as_os_str)),
+            ("--context", self.context.as_deref().map(OsStr::new)),
+        ];
+        flags.into_iter().filter_map(|(flag, value)| Some([OsStr::new(flag), value?])).flatten()
+    }
+
     /// Returns the token that the user has given.
     pub(crate) fn token(&self) -> Result<Option<Token>, Diagnostic> {
         if let Some(file) = &self.token_file {

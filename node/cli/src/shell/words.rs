@@ -9,11 +9,13 @@
 
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use api::paths;
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, ArgAction, Command};
+
+use crate::tasks::worker::python;
 
 /// Lets every argument of a command and its verbs be a negative number, reads `~` in their paths, and removes the blanks around values from the
 /// environment.
@@ -70,11 +72,12 @@ fn meant(arg: &Arg, set: &str) -> String {
 }
 
 /// Returns the arguments of this process, with lists as clap understands them: without blanks, line ends and empty
-/// entries between the commas.
+/// entries between the commas. Short forms of commands are written out.
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut verb = command;
     let (mut is_value, mut is_list_value, mut is_literal) = (false, false, false);
-    words
+    with_python_verb(command, words.collect())
+        .into_iter()
         .map(|word| {
             let is_positional = !is_value && !word.as_encoded_bytes().starts_with(b"-");
             is_literal |= is_positional && verb.get_arguments().any(Arg::is_trailing_var_arg_set);
@@ -96,6 +99,24 @@ pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Ve
             word
         })
         .collect()
+}
+
+/// Turns `worker jobs.py` into `worker python jobs.py`. A misspelt subcommand stays, so that it gets a tip.
+fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString> {
+    let texts = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
+    let is_positional = |at: &usize| !texts[*at].starts_with('-') && !awaits_value(&texts[at - 1], [command; 2]);
+    let mut positionals = (1..texts.len()).filter(is_positional);
+    let (Some(verb), Some(first)) = (positionals.next().filter(|at| texts[*at] == "worker"), positionals.next()) else {
+        return words;
+    };
+    let Some(worker) = command.find_subcommand("worker") else { return words };
+    let word = &*texts[first];
+    let is_module = || Path::new(word).is_dir() || Path::new(word).with_extension("py").is_file();
+    let is_misspelt = worker.get_subcommands().any(|inner| is_typo(word, inner.get_name())) && !is_module();
+    if word != "help" && worker.find_subcommand(word).is_none() && !is_misspelt {
+        words.insert(verb + 1, python::VERB.into());
+    }
+    words
 }
 
 /// Returns true if `name`, which has no dashes in front, is the long name of a flag or one of its aliases.

@@ -1,9 +1,10 @@
-//! `tenure worker`: runs tasks with a program, lists the outside workers, and drains workers.
+//! `tenure worker`: runs tasks with Python or another program, lists the outside workers, and drains workers.
 
 mod attempt;
 mod exec;
 mod link;
 mod offer;
+pub mod python;
 mod running;
 
 use api::diagnostic::Diagnostic;
@@ -12,6 +13,7 @@ use api::types::{Document, PageQuery, Worker};
 use serde_json::json;
 
 use self::exec::ExecArgs;
+use self::python::PythonArgs;
 use crate::cluster::fleet::{self, Filter};
 use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
@@ -22,6 +24,14 @@ use crate::tasks::drain;
 /// The verbs under `worker`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
+    /// Run the tasks of Python modules; `tenure worker jobs.py` is the short form
+    ///
+    /// The worker uses the active Python environment, which needs the package `tenure`. By default, it runs each task
+    /// in a process of its own, and one process for each CPU core.
+    ///
+    /// `tenure worker MODULE --help` lists the worker's options.
+    #[command(name = python::VERB)]
+    Python(PythonArgs),
     /// List the external workers with their task types and their load
     Ls(ListArgs),
     /// Act as an external worker that runs a program for each task of a type
@@ -62,6 +72,7 @@ pub struct ListArgs {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
+        Verb::Python(args) => python::run(args, frame),
         Verb::Ls(args) => list(&args, frame).await,
         Verb::Exec(args) => exec::run(args, frame).await,
         Verb::Drain(Whom { node }) => drain::drain(&node, frame).await,
