@@ -82,6 +82,9 @@ pub struct NewSchedule {
     /// failure as its input.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<NewTask>,
+    /// The application whose code declares the schedule. Its deployments replace or remove the schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<String>,
 }
 
 words! {
@@ -138,6 +141,9 @@ pub struct Schedule {
     /// The tenant of the scheduled task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
+    /// The application whose code declares the schedule. Its deployments replace or remove the schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<String>,
     /// The cron expression that defines the scheduled times.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cron: Option<String>,

@@ -53,7 +53,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     let (timing, overlap, missed) =
         (timing(new.cron, new.zone, new.every_ms)?, overlap(new.overlap)?, missed(new.missed)?);
     let mut schedule = ScheduleDefinition::new(timing, state.definition(&new.task).await?);
-    (schedule.overlap, schedule.missed) = (overlap, missed);
+    (schedule.overlap, schedule.missed, schedule.app) = (overlap, missed, new.app);
     if let Some(task) = &new.on_failure {
         schedule.on_failure = Some(Box::new(state.hook(task).await?));
     }
@@ -224,6 +224,7 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
         headers: seen_task.into_iter().flat_map(|task| task.options.headers.keys().cloned()).collect(),
         options: task.map(TaskOptions::from),
         tenant: task.and_then(|task| task.options.tenant.clone()),
+        app: view.schedule.app.clone(),
         cron,
         zone,
         every_ms,

@@ -170,3 +170,19 @@ fn hourly(command: &[&str]) -> Schedule {
     let timing = Timing::Every(Duration::from_secs(3_600));
     Schedule { timing, task, overlap: Overlap::Skip, missed: Missed::Once, limits: TaskLimits::default() }
 }
+
+#[tokio::test]
+async fn a_schedule_belongs_to_its_application_until_it_is_replaced() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let put = async |app: Option<&str>| {
+        let schedule = json!({ "cron": "@daily", "task": { "kind": "tenure.echo" }, "app": app });
+        let request = Request::new(Method::PUT, "/v1/schedules/nightly").json(&schedule);
+        fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap()["app"].clone())
+    };
+    assert_eq!(put(Some("shop")).await.unwrap(), "shop");
+    fixture.post("/v1/schedules/nightly/settings", json!({ "set": { "cron": "@hourly" } })).await.unwrap();
+    assert_eq!(fixture.get("/v1/schedules").await["schedules"][0]["app"], "shop");
+    assert_eq!(put(Some("")).await.unwrap_err().code, Code::Invalid);
+    assert_eq!(put(None).await.unwrap(), Value::Null);
+}

@@ -81,6 +81,8 @@ numbered! {
         2, V3 => pub missed: Missed,
         /// The task that each failed or lost run submits.
         3, V8 => pub on_failure: Option<Box<Hook>>,
+        /// The application whose code declares the schedule, and whose deployments replace or remove it.
+        4, V10 => pub app: Option<String>,
     }
 }
 
@@ -329,6 +331,9 @@ impl ScheduleDefinition {
     fn check(&self, name: &str) -> Result<(), Refused> {
         self.check_known()?;
         self.timing.check()?;
+        if self.app.as_ref().is_some_and(|app| app.is_empty() || app.len() > MAX_KIND) {
+            return Err(Refused::Invalid(format!("the name of an application must have 1 to {MAX_KIND} bytes")));
+        }
         self.task.check()?;
         self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
         // A tick adds to the task, and must not be refused for that.
@@ -347,7 +352,8 @@ impl ScheduleDefinition {
             Timing::Every(_) => 0,
         };
         let hook = self.on_failure.as_deref().map_or(0, Hook::size);
-        40 + timing + hook + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
+        let app = self.app.as_ref().map_or(0, String::len);
+        40 + timing + hook + app + self.task.spec.size() + self.task.plan.limits.size() + self.task.options.size()
     }
 }
 

@@ -68,6 +68,7 @@ fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> 
     let all = [
         ("schedule", Some(schedule.name.clone())),
         ("dates", dates(schedule)),
+        ("declared by", schedule.app.clone()),
         ("kind", Some(schedule.kind.clone())),
         ("command", schedule.command.clone()),
         ("options", schedule.options.as_ref().map(|options| options_in_words(&task, options))),
