@@ -221,6 +221,7 @@ impl State {
             Operation::Replay(replay) => self.tasks.replay(replay, allowance, step).map(Answer::Replayed),
             Operation::Step { task, name, action } => self.change_step((*task, name), action, changes),
             Operation::Remedy { task, remedy } => self.remedy(*task, remedy, changes),
+            Operation::SignalWithStart(request) => self.signal_with_start(request, changes),
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
             Operation::Cancel { task, reason } => self.tasks.cancel(*task, reason, step),
             Operation::AddUndo { task, fence, by } => self.tasks.add_undo(*task, *fence, by, room),

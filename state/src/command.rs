@@ -24,8 +24,8 @@ use crate::version::{Build, Version};
 use crate::{
     ActorOperation, AttemptReport, CounterOperation, Delete, DueDates, HeldVerdict, Host, JobAction, JobRef, Join,
     LimitOperation, NewJoinToken, OpenSession, Outcome, Outside, PackedOptions, PauseOperation, Purge, Put,
-    ReleaseCause, Remedy, Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, StepAction, Submission,
-    TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
+    ReleaseCause, Remedy, Replay, Resources, RightOperation, ScheduleOperation, ShardOperation, SignalWithStart,
+    StepAction, Submission, TaskDefinition, TaskPlan, TaskSpec, Ticket, TokenOperation, Transaction, TreeOperation,
 };
 
 /// One command of the replicated log. An entry carries a batch of them.
@@ -247,6 +247,9 @@ pub enum Operation {
     /// Removes those of these tasks that are archived, unless a task depends on them. Answered with [`Answer::Count`].
     /// Since [`Version::V10`].
     RemoveArchived(Vec<TaskId>),
+    /// Queues a signal in the unfinished task with a key, and starts that task if there is none. Answered with
+    /// [`Answer::Submitted`]. Since [`Version::V10`].
+    SignalWithStart(Box<SignalWithStart>),
 }
 
 impl Operation {
@@ -263,6 +266,7 @@ impl Operation {
             Self::Job(job, action) => 20 + job.name.len() + action.size(),
             Self::Step { name, action, .. } => name.len() + action.size(),
             Self::Replay(replay) => replay.size(),
+            Self::SignalWithStart(request) => request.size(),
             Self::Remedy { remedy, .. } => remedy.size(),
             Self::Put(put) => put.size(),
             Self::Delete(delete) => 20 + delete.key.len(),

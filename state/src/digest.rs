@@ -213,6 +213,10 @@ pub enum Tag {
     ArchivePlace,
     /// The idempotency key of an archived task.
     ArchivedKey,
+    /// The definition with which signals start the next task of a key.
+    Starter,
+    /// The input of a member of a job after a restart.
+    RoundInput,
 }
 
 /// Returns the hash of the canonical encoding of a value.

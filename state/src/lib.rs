@@ -124,8 +124,9 @@ pub use tasks::features::schedules::{
     Timing,
 };
 pub use tasks::features::workflows::{
-    ChildKey, NewChildren, PausedTasks, Remedy, Restart, Resumed, StepAction, StepChildren, StepKind, StepOutcome,
-    StepPage, StepPause, StepQuery, StepRecord, Suspension, key_hash,
+    ChildKey, NewChildren, NewSteps, PausedTasks, Remedy, Restart, Resumed, SignalWithStart, StepAction, StepChildren,
+    StepCursor, StepKind, StepOutcome, StepPage, StepPause, StepQuery, StepRecord, Suspension, UndeliveredSignals,
+    UndoneStep, key_hash,
 };
 pub use tasks::views::survey::deadlocks::{Deadlock, DeadlockCause};
 pub use tasks::views::survey::{Demand, Survey};
@@ -340,6 +341,12 @@ impl State {
             Query::ScheduleDetails(range) => Answer::ScheduleDetails(self.schedules.details(range)),
             Query::Jobs(query) => self.tasks.query_jobs(query).map_or_else(Answer::Refused, Answer::Jobs),
             Query::Steps(query) => self.tasks.query_steps(query).map_or_else(Answer::Refused, Answer::Steps),
+            Query::NewSteps(query, known) => {
+                self.tasks.query_new_steps(query, *known).map(Box::new).map_or_else(Answer::Refused, Answer::NewSteps)
+            }
+            Query::UndeliveredSignals { prefix } => {
+                Answer::UndeliveredSignals(self.tasks.undelivered_signals(prefix, self.time))
+            }
             Query::Waits(tasks) => Answer::Waits(self.waits(tasks)),
             Query::Held(query) => self.tasks.query_held(query),
             Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),

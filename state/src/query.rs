@@ -12,8 +12,8 @@ use crate::types::{ClaimId, Fence, NodeId, Revision, SessionId, TaskId};
 #[cfg(doc)]
 use crate::version::Version;
 use crate::{
-    ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, StepQuery,
-    TaskFilter, TaskPart, TaskRange, TaskSearch, TokenHash, Watch,
+    ActorQuery, FrozenId, HeldQuery, JobQuery, List, ReadPath, RightId, ScheduleRange, ShardQuery, StepCursor,
+    StepQuery, TaskFilter, TaskPart, TaskRange, TaskSearch, TokenHash, Watch,
 };
 
 /// A query of the replicated state.
@@ -339,6 +339,15 @@ pub enum Query {
         bundle: u64,
         /// The position in the file of that bundle, in bytes. A later file is read from its beginning.
         offset: u64,
+    },
+    /// The steps of a task that a worker with this cursor lacks. Answered with [`Answer::NewSteps`]. Since
+    /// [`Version::V10`].
+    NewSteps(StepQuery, StepCursor),
+    /// The tasks that have finished without receiving their signals. Answered with [`Answer::UndeliveredSignals`].
+    /// Since [`Version::V10`].
+    UndeliveredSignals {
+        /// Only kinds whose names begin with this.
+        prefix: String,
     },
 }
 

@@ -93,11 +93,19 @@ pub struct Client {
     outbox: Arc<Outbox>,
 }
 
+impl Client {
+    /// Returns the steps of the tasks that the worker of this client's node has suspended.
+    pub(crate) fn step_cache(&self) -> &crate::handler::known_steps::StepCache {
+        &self.memo.steps
+    }
+}
+
 /// The data that all clients of one backend share.
 #[derive(Default)]
 struct Memo {
     version: SeenVersion,
     received: Received,
+    steps: crate::handler::known_steps::StepCache,
     #[cfg(feature = "ractor-0-16")]
     proxies: crate::actors::singleton::Proxies,
     #[cfg(feature = "ractor-0-16")]

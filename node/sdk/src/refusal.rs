@@ -102,7 +102,22 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
             )
         }
         RefusalCode::REPLAYED_UNDONE => {
-            format!("{} had steps with undo tasks, so its replay runs all steps; name none", TaskId(*number))
+            format!(
+                "{} had steps with undo tasks, so its replay runs all steps until all nodes are upgraded; name none",
+                TaskId(*number)
+            )
+        }
+        RefusalCode::REPLAYED_UNKEPT => format!(
+            "a replay can keep only a finished step without an undo task, and {0} has none with this name; `tenure task \
+             steps {0}` lists its steps",
+            TaskId(*number)
+        ),
+        RefusalCode::REPLAYED_RIVAL => {
+            format!("{} has the same key and has not finished; replay the task after that", TaskId(*number))
+        }
+        RefusalCode::UNSTARTABLE => "a task that a signal starts needs a key, and cannot have dependencies".into(),
+        RefusalCode::KEY_OF_OTHER_KIND => {
+            format!("the key belongs to {}, which has another task type", TaskId(*number))
         }
         RefusalCode::CLAIMED_STEPS => {
             "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `key_round`, \

@@ -35,6 +35,8 @@ impl Judge<'_> {
                 action.tasks().into_iter().try_for_each(|task| self.stored_task(task))?;
                 judge_effects(self.access, action.effects())
             }
+            // The state sends the signal only to a task of this kind.
+            Operation::SignalWithStart(request) => self.stored_task(&request.task),
             Operation::Put(put) => self.put(put),
             Operation::Delete(delete) => self.need(Submitter, Scope::Key(&delete.key)),
             Operation::Transact(transaction) => self.transaction(transaction),

@@ -16,7 +16,7 @@ impl Judge<'_> {
             | Query::Stopping(task)
             | Query::Runners(task)
             | Query::Checkpoint(task) => self.task(Observer, *task),
-            Query::Steps(query) => self.task(Observer, query.task),
+            Query::Steps(query) | Query::NewSteps(query, _) => self.task(Observer, query.task),
             Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
             Query::FindTasks { filter, .. } => {
                 self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
@@ -72,6 +72,7 @@ impl Judge<'_> {
             | Query::FailedHooks { prefix }
             | Query::Survey { prefix }
             | Query::Stalls { prefix }
+            | Query::UndeliveredSignals { prefix }
             | Query::ResourceDemands { prefix }
             | Query::LaterDemands { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),

@@ -129,6 +129,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         | Query::Survey { prefix: asked }
         | Query::Jobs(JobQuery::Jobs { prefix: asked, .. })
         | Query::Stalls { prefix: asked }
+        | Query::UndeliveredSignals { prefix: asked }
         | Query::ResourceDemands { prefix: asked }
         | Query::LaterDemands { prefix: asked }
         | Query::ScheduleDetails(ScheduleRange::Page { prefix: asked, .. })

@@ -30,7 +30,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 146] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 150] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -84,7 +84,9 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 146] = [
     ("RequestBody::Write::Step::First", Submitter, LookedUp),
     ("RequestBody::Write::Step::Send", Submitter, LookedUp),
     ("RequestBody::Write::Step::Retry", Submitter, LookedUp),
+    ("RequestBody::Write::Step::Patch", Submitter, LookedUp),
     ("RequestBody::Write::Remedy", Submitter, LookedUp),
+    ("RequestBody::Write::SignalWithStart", Submitter, Refused),
     ("RequestBody::Write::Schedule", Operator, Refused),
     ("RequestBody::Write::Schedule::Tick", Admin, Refused),
     ("RequestBody::Write::Limit", Operator, Refused),
@@ -110,6 +112,8 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 146] = [
     ("RequestBody::Read::LaterDemands", Observer, Refused),
     ("RequestBody::Read::Jobs", Observer, Refused),
     ("RequestBody::Read::Steps", Observer, LookedUp),
+    ("RequestBody::Read::NewSteps", Observer, LookedUp),
+    ("RequestBody::Read::UndeliveredSignals", Observer, Refused),
     ("RequestBody::Read::ScheduleRuns", Observer, Refused),
     ("RequestBody::Read::FailedHooks", Observer, Refused),
     ("RequestBody::Read::Waits", Observer, LookedUp),

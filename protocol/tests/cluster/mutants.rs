@@ -228,6 +228,7 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (State(TakesSignalTwice), "W17", include_str!("scripts/events/w17_the_first_source_wins.txt")),
     (State(RestartDropsSignals), "W19", include_str!("scripts/events/w19_a_restart_loses_no_signal.txt")),
     (State(RestartKeepsKeys), "W19", include_str!("scripts/events/w19_a_restart_makes_work_final.txt")),
+    (State(EndDropsSignals), "W24", include_str!("scripts/events/w24_a_signal_starts_its_task.txt")),
 ];
 
 /// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans

@@ -53,8 +53,9 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
                 waits.iter_mut().for_each(|wait| wait.hide_blockers(|kind| self.covers(kind)));
             }
             Answer::Jobs(found) => self.hide_in_jobs(found),
-            Answer::Step(step) => self.hide_in_members(only_child(step)),
-            Answer::Steps(page) => self.hide_in_members(page.steps.iter_mut().filter_map(only_child)),
+            Answer::Step(step) => self.hide_in_members(children_in(step)),
+            Answer::Steps(page) => self.hide_in_members(page.steps.iter_mut().flat_map(children_in)),
+            Answer::NewSteps(new) => self.hide_in_members(new.page.steps.iter_mut().flat_map(children_in)),
             Answer::TaskHistory(page) => {
                 page.tasks.retain(|task| self.covers(&task.kind));
                 page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
@@ -92,6 +93,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
             | Answer::Counters(_)
             | Answer::ScheduleRuns(_)
             | Answer::FailedHooks(_)
+            | Answer::UndeliveredSignals(_)
             | Answer::Survey(_)
             | Answer::ResourceDemands(_)
             | Answer::LaterDemands(_)
@@ -281,8 +283,9 @@ fn clear_inputs(answer: &mut Answer) {
             clear_inputs_of_job(job);
             clear_inputs_of_members(members);
         }
-        Answer::Step(step) => clear_inputs_of_members(only_child(step)),
-        Answer::Steps(page) => clear_inputs_of_members(page.steps.iter_mut().filter_map(only_child)),
+        Answer::Step(step) => clear_inputs_of_members(children_in(step)),
+        Answer::Steps(page) => clear_inputs_of_members(page.steps.iter_mut().flat_map(children_in)),
+        Answer::NewSteps(new) => clear_inputs_of_members(new.page.steps.iter_mut().flat_map(children_in)),
         _ => {}
     }
 }
@@ -290,12 +293,14 @@ fn clear_inputs(answer: &mut Answer) {
 fn clear_inputs_of_members<'a>(members: impl IntoIterator<Item = &'a mut MemberView>) {
     for member in members {
         (member.summary, member.summary_is_input) = (String::new(), false);
+        member.input = None;
+        member.headers.clear();
         member.source.iter_mut().for_each(|line| line.text.clear());
     }
 }
 
-fn only_child(step: &mut StepRecord) -> Option<&mut MemberView> {
-    step.only_child.as_deref_mut()
+fn children_in(step: &mut StepRecord) -> impl Iterator<Item = &mut MemberView> {
+    step.only_child.as_deref_mut().into_iter().chain(&mut step.small_children)
 }
 
 fn clear_inputs_of_job(job: &mut JobView) {

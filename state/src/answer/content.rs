@@ -67,6 +67,8 @@ contents! {
     StepRecord: Answer::Step(step) => *step,
     Vec<crate::Replayed>: Answer::Replayed(results) => results,
     StepPage: Answer::Steps(page) => page,
+    crate::NewSteps: Answer::NewSteps(new) => *new,
+    Vec<crate::UndeliveredSignals>: Answer::UndeliveredSignals(kinds) => kinds,
     Agenda: Answer::Agenda(agenda) => agenda,
     Vec<LimitView>: Answer::Limits(limits) => limits,
     Option<LimitWait>: Answer::LimitWait(wait) => wait,

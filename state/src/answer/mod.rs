@@ -23,10 +23,11 @@ use crate::version::Version;
 use crate::waits::TaskWait;
 use crate::{
     ActorAnswer, Agenda, Calendar, Capacity, Changes, ClaimState, Claimed, Connection, Counted, Description,
-    FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, OutsideAttempts, OutsidePage,
-    PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster, RunSurvey,
-    Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StepPage, StepRecord,
-    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, NewSteps, OutsideAttempts,
+    OutsidePage, PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster,
+    RunSurvey, Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StepPage, StepRecord,
+    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, UndeliveredSignals,
+    Value,
 };
 
 /// The answer to an operation or a query.
@@ -224,6 +225,10 @@ pub enum Answer {
     Archive(Box<ArchiveStats>),
     /// A part of a file of the archive, or `None` after the last file.
     ArchiveFile(Option<Box<FilePart>>),
+    /// The steps that a worker lacks.
+    NewSteps(Box<NewSteps>),
+    /// The tasks that have finished without receiving their signals, by their kinds.
+    UndeliveredSignals(Vec<UndeliveredSignals>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -149,6 +149,14 @@ impl RefusalCode {
     pub const UNFIT_REMEDY: Self = Self(243);
     /// A child or another member of a job would get another input.
     pub const MEMBER_INPUT: Self = Self(244);
+    /// The task with this [`Refusal::number`] has no finished step of this name that a replay could keep.
+    pub const REPLAYED_UNKEPT: Self = Self(245);
+    /// The task with this [`Refusal::number`] has the key of the task to replay, and has not finished.
+    pub const REPLAYED_RIVAL: Self = Self(246);
+    /// The task that a signal would start has no once key, or waits for other tasks.
+    pub const UNSTARTABLE: Self = Self(247);
+    /// The task with this [`Refusal::number`] has the key of a signal-with-start, but another kind.
+    pub const KEY_OF_OTHER_KIND: Self = Self(248);
     /// A schedule has changed since the client has read it.
     pub const SCHEDULE_CHANGED: Self = Self(255);
     /// The request adds this [`Refusal::number`] of bytes, so the [`Refusal::prefix`] needs this [`Refusal::quota`].

@@ -280,6 +280,8 @@ deliberate_bugs! {
     TakesSignalTwice,
     /// Drops the untaken signals of a task that restarts (W19).
     RestartDropsSignals,
+    /// Starts no further task for the queued signals of one that has returned its result (W24).
+    EndDropsSignals,
     /// Gives a child the once key of one from before a restart (W19).
     RestartKeepsKeys,
 }

@@ -59,7 +59,8 @@ impl Version {
     /// restarts and remedies.
     pub const V9: Self = Self(9);
 
-    /// The first version in which finished tasks move to the archive.
+    /// The first version in which finished tasks move to the archive. Steps end in a stored order, signals start
+    /// tasks, and a replay keeps the steps before the first undone one.
     pub const V10: Self = Self(10);
 
     /// The newest version that this build speaks.
@@ -128,12 +129,13 @@ impl Operation {
                     | AttemptReport::RetryAfter(_),
                 ..
             } => Version::V8,
-            Self::Replay(_) | Self::Erase(_) | Self::SetPrefixQuota { .. } | Self::Remedy { .. } => Version::V9,
-            Self::RemoveArchived(_) => Version::V10,
+            Self::Replay(replay) => replay.fields_since().max(Version::V9),
+            Self::Erase(_) | Self::SetPrefixQuota { .. } | Self::Remedy { .. } => Version::V9,
+            Self::RemoveArchived(_) | Self::SignalWithStart(_) => Version::V10,
             Self::Job(_, action) => action.since(),
             Self::Step { action, .. } => action.since(),
             Self::AddUndo { by, .. } => by.options.fields_since().max(Version::V8),
-            Self::Schedule(ScheduleOperation::Replace { .. }) => Version::V9,
+            Self::Schedule(ScheduleOperation::Replace { schedule, .. }) => schedule.fields_since().max(Version::V9),
             Self::Schedule(ScheduleOperation::Define { schedule, .. }) => {
                 let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
                 tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since().max(Version::V8), Ord::max)
@@ -180,7 +182,9 @@ impl Query {
     pub fn since(&self) -> Version {
         match self {
             Self::TaskHistory(search) => search.fields_since().max(Version::V8),
-            Self::Archive | Self::ArchiveFile { .. } => Version::V10,
+            Self::Archive | Self::ArchiveFile { .. } | Self::NewSteps(..) | Self::UndeliveredSignals { .. } => {
+                Version::V10
+            }
             Self::NewestWithKey(_)
             | Self::SearchTasks { .. }
             | Self::Details(_, TaskPart::Row)

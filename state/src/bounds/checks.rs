@@ -183,7 +183,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Counter(name) => check_size(name.len(), MAX_KEY),
         Query::ScheduleDetails(range) => range.check(),
         Query::Jobs(query) => query.check(),
-        Query::Steps(query) => query.check(),
+        Query::Steps(query) | Query::NewSteps(query, _) => query.check(),
         Query::SearchTasks { search, .. } => search.check(),
         Query::TaskHistory(search) => {
             search.check_known()?;
@@ -199,6 +199,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         Query::Held(query) => query.check(),
         Query::Survey { prefix }
         | Query::Stalls { prefix }
+        | Query::UndeliveredSignals { prefix }
         | Query::ResourceDemands { prefix }
         | Query::LaterDemands { prefix }
         | Query::FailedHooks { prefix }

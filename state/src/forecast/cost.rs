@@ -55,6 +55,7 @@ impl State {
             Operation::Job(_, JobAction::Retry(_)) | Operation::Replay(_) => 4 * PAGE,
             Operation::Step { action, .. } => 2 * action.tasks().len() + action.effects().len(),
             Operation::Remedy { task, remedy: Remedy::Restart(_) } => self.tasks.count_steps(*task) as usize,
+            Operation::SignalWithStart(_) => SEVERAL,
             Operation::Right(operation) => self.rights.cost(operation),
             Operation::Shards(operation) => {
                 SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS

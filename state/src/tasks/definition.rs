@@ -35,7 +35,7 @@ use crate::numbered::{Numbered as _, numbered};
 use crate::types::{SessionId, TaskId, UnixTime};
 use crate::{
     ChildKey, Delivery, JobMembership, Refusal, RefusalCode, Refused, Resumed, TaskLimits, TaskPlan, TaskSpec,
-    replay_key,
+    UndoneStep, replay_key,
 };
 
 /// A task as its submitter defines it.
@@ -124,6 +124,10 @@ numbered! {
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
         /// The beginning of the words of a done command, in JSON (D53). The state sets it, and no answer has it here.
         41, V9 => pub input_start: Option<Box<[u8]>>,
+        /// Finished steps that a replay keeps, although it would run them again. The state does not store them.
+        42, V10 => pub kept_steps: Vec<String>,
+        /// The step that it undoes, if it is the undo task of a step or replays one. The state sets it.
+        43, V10 => pub undone_step: Option<Box<UndoneStep>>,
     }
 }
 
@@ -169,7 +173,8 @@ impl TaskDefinition {
         self.plan.limits.check()?;
         let options = PackedOptions::from(self.options.clone());
         check_no_claims(&options)?;
-        require(self.options.from_step.is_none() || self.options.replay_of.is_some(), RefusalCode::CLAIMED_STEPS, 0)?;
+        let names_steps = self.options.from_step.is_some() || !self.options.kept_steps.is_empty();
+        require(!names_steps || self.options.replay_of.is_some(), RefusalCode::CLAIMED_STEPS, 0)?;
         check_survival(self.options.survive_outage, &self.spec, Some(&self.plan))?;
         options.check()
     }
@@ -214,6 +219,7 @@ impl Options {
             .iter()
             .chain(&self.replayed_schedule)
             .chain(&self.from_step)
+            .chain(&self.kept_steps)
             .try_for_each(|name| check_size(name.len(), MAX_KIND))
     }
 }

@@ -4,6 +4,8 @@ mod children;
 mod code;
 mod events;
 mod nodes;
+mod order;
+mod patterns;
 mod replays;
 mod restarts;
 mod siblings;

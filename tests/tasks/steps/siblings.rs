@@ -31,7 +31,7 @@ fn steps_run_side_by_side() {
             unstored_code_does_not_repeat_after_a_pause_or_a_panic(client).await;
             a_step_that_is_not_polled_holds_no_attempt(client).await;
             a_replay_repeats_all_steps_that_failed_together(client).await;
-            a_timeout_around_a_wait_takes_no_branch(client).await;
+            a_timeout_around_a_wait_pauses_the_task(client).await;
         },
     );
 }
@@ -127,7 +127,7 @@ async fn hasty(cx: &TaskCx, case: String) -> Result<(), TaskError> {
         Err::<(), _>(TaskError::fatal("no"))
     });
     let joined = tokio::try_join!(slow.into_future(), fast.into_future());
-    if case == "hasty catch" { Ok(()) } else { joined.map(drop) }
+    if case == "hasty catch" { cx.sleep("moment", Duration::from_millis(1)).await } else { joined.map(drop) }
 }
 
 async fn dropped_code_is_undone_and_does_not_repeat(client: &Client) {
@@ -136,8 +136,7 @@ async fn dropped_code_is_undone_and_does_not_repeat(client: &Client) {
     until_noted("hasty", "undo slow").await.unwrap();
 
     let task = client.submit::<hasty>("hasty catch".into()).await.unwrap();
-    assert_eq!(until_paused(client, task.id()).await.step, "slow");
-    assert!(details(client, task.id()).await.needs_resume);
+    assert_eq!(task.result().await, Ok(()));
     assert_eq!(notes("hasty catch"), ["slow"]);
 }
 
@@ -197,14 +196,18 @@ async fn a_replay_repeats_all_steps_that_failed_together(client: &Client) {
 /// Returns true if its sleep has ended before the timeout around it.
 #[task]
 async fn impatient(cx: &TaskCx, limit: Duration) -> Result<bool, TaskError> {
-    Ok(tokio::time::timeout(limit, cx.sleep("rest", DAY)).await.is_ok())
+    let rest = cx.timer("rest", DAY).await?;
+    Ok(tokio::time::timeout(limit, rest.result()).await.is_ok())
 }
 
-async fn a_timeout_around_a_wait_takes_no_branch(client: &Client) {
-    for limit in [Duration::from_millis(700), DAY] {
-        let task = client.submit::<impatient>(limit).await.unwrap();
-        until_asleep(client, task.id()).await;
+/// The first timeout fires. The second one outlasts the time that the attempt may spend beside a wait.
+async fn a_timeout_around_a_wait_pauses_the_task(client: &Client) {
+    for limit in [Duration::from_secs(2), DAY] {
+        let task = client.submit::<impatient>(limit).attempt_timeout(Duration::from_secs(8)).await.unwrap();
+        let why = until_paused(client, task.id()).await.why;
+        assert!(why.contains("`rest`") && why.contains("its own `timeout`"), "{why}");
         client.skip_wait(task.id(), "rest").await.unwrap();
+        client.resume_task(task.id(), tenure::Remedy::Retry).await.unwrap();
         assert_eq!(task.result().await, Ok(true));
     }
 }

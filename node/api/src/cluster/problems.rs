@@ -102,6 +102,9 @@ words! {
         /// Workflows cannot continue with their steps, for example because new code cannot read a stored value. The
         /// subject is their task type.
         PausedTasks = "paused-tasks",
+        /// Within the last day, workflows have returned their results without receiving signals that they had accepted.
+        /// The subject is their task type.
+        UndeliveredSignals = "undelivered-signals",
         /// A task type is draining, so it accepts no new tasks. The subject is the task type.
         Draining = "draining",
         /// A schedule has skipped its last run, or a run within the last hour. The subject is the schedule.

@@ -55,6 +55,13 @@ pub struct WantedDeadTasks {
     /// For a replay only: the name of a step. This step and all later steps run again, whatever their outcomes were.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_step: Option<String>,
+    /// For a replay only: finished steps that keep their values, although an earlier step was undone. If the request
+    /// lists a single task, each name must belong to a finished step without an undo task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keep_steps: Vec<String>,
+    /// For a replay only: true to replay nothing, and to return only `repeated_steps`.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub preview: bool,
 }
 
 /// The result of replaying dead tasks.
@@ -76,10 +83,25 @@ pub struct ReplayedTasks {
     /// in particular the replays themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
+    /// In a preview: the finished steps that the replays would run again, although they were not undone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub repeated_steps: Vec<RepeatedStep>,
+}
+
+/// A finished step that a replay runs again with a new idempotency key, because an earlier step was undone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RepeatedStep {
+    /// The name of the step.
+    pub name: String,
+    /// The ids of the dead tasks that have finished it.
+    pub tasks: Vec<String>,
 }
 
 /// A dead task that was skipped by a replay. To replay it anyway, send a request that lists only this task. That does
-/// not work if `is_child` or `is_closing` is true.
+/// not work if `is_child`, `is_closing` or `is_rival` is true.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -95,6 +117,10 @@ pub struct LeftOutTask {
     /// True if the task's children or undo tasks have not finished yet. The task can be replayed when they have.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_closing: bool,
+    /// True if the task in `needs` has the same idempotency key, receives its signals, and has not finished. The dead
+    /// task can be replayed when it has.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rival: bool,
 }
 
 /// A dead task with its replay.
@@ -115,6 +141,14 @@ pub struct ReplayedTask {
     /// A warning, if the new task runs without the result of one of the dead task's dependencies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+}
+
+impl RepeatedStep {
+    /// Returns the step of these tasks.
+    #[must_use]
+    pub fn new(name: String, tasks: &[protocol::TaskId]) -> Self {
+        Self { name, tasks: tasks.iter().map(ToString::to_string).collect() }
+    }
 }
 
 /// The result of dropping dead tasks.

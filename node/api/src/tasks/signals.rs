@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
 
 use crate::endpoint::{Body, Name};
-use crate::types::{ChangedStep, Encoding, Schema};
+use crate::types::{ChangedStep, Encoding, NewTask, Schema};
 
 endpoints! {
     group "tasks";
@@ -17,6 +17,9 @@ endpoints! {
     /// Queue a signal. The task receives the signals with the same name in order, each exactly once.
     QUEUE: Endpoint<(Name, Name), Body<QueueSignal>, QueuedSignal> =
         POST "/v1/tasks/{id}/signals/{name}/queue", "queueSignal" { .optional_body() };
+
+    /// Queue a signal in the unfinished task with an idempotency key, and start that task if there is none.
+    START: Endpoint<(), Body<SignalWithStart>, SignalledTask> = POST "/v1/signals", "signalWithStart";
 
     /// Resume a paused task, optionally with a correction. Returns 412 if the task is not paused.
     RESUME: Endpoint<Name, Body<ResumeTask>, ResumedTask> =
@@ -75,6 +78,48 @@ pub struct QueuedSignal {
     pub id: String,
 }
 
+/// A signal for the unfinished task with an idempotency key, and the task to start if there is none.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SignalWithStart {
+    /// The task. It needs a `once_key`, and cannot have dependencies or run at most once.
+    pub task: NewTask,
+    /// The name of the signal.
+    pub name: String,
+    /// The value, at most 256 KiB. A string is stored unchanged, and any other value is stored as its JSON text. Rust
+    /// and Python handlers parse the stored value as JSON. The default is an empty value.
+    #[serde(default, deserialize_with = "text_or_json")]
+    #[cfg_attr(test, schemars(with = "serde_json::Value"))]
+    pub value: String,
+    /// The encoding of `value`. The default is `utf-8`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_encoding: Option<Encoding>,
+    /// An id of 1 to 128 bytes that makes the request safe to repeat, even after the task has finished, for as long as
+    /// it is not archived. The default is a random id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+}
+
+/// A signal that a running or newly started task has accepted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SignalledTask {
+    /// The name and version of the response format, always `tenure/v1`.
+    pub schema: Schema,
+    /// The id of the task, such as `t42`.
+    pub task: String,
+    /// The name of the signal.
+    pub name: String,
+    /// The id of the signal.
+    pub id: String,
+    /// True if this request has started the task.
+    pub is_started: bool,
+}
+
 /// The correction with which to resume a paused task. If no field is set, the task simply tries again immediately.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -120,8 +165,19 @@ pub struct ResumedTask {
 impl QueueSignal {
     /// Returns the id of the signal, and generates a random id first if it has none.
     pub fn identify(&mut self) -> &str {
-        self.id.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()))
+        self.id.get_or_insert_with(random_id)
     }
+}
+
+impl SignalWithStart {
+    /// Returns the id of the signal, and generates a random id first if it has none.
+    pub fn identify(&mut self) -> &str {
+        self.id.get_or_insert_with(random_id)
+    }
+}
+
+fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 /// Reads a string, or the exact text of any other JSON value.

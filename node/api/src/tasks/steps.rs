@@ -56,6 +56,9 @@ query! {
         name: Option<String>,
         /// `false` omits the outputs.
         values: Option<bool>,
+        /// The `cursor` of an earlier response, or `0` for the first request. The response then leaves out the finished
+        /// steps that the earlier one had, and includes the results of small children.
+        since: Option<String>,
     }
 }
 
@@ -73,6 +76,14 @@ pub struct Steps<T = Step> {
     pub steps: Vec<T>,
     /// The value of `after` for the next page, if there is one.
     pub next: Option<String>,
+    /// The value of `since` for a later read. If there are several pages, use that of the first. Included only if the
+    /// request had `since`, and from cluster version 10 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+    /// True if the response leaves out the steps that had an `end_order` in the read that returned `since`. They are
+    /// unchanged. If it is false, discard all steps from earlier reads.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
 }
 
 /// A step as it is after a request. If the request had a `fence`, the response contains no timestamps.
@@ -167,6 +178,15 @@ pub struct Step {
     /// True if an operator has drained the worker or its node. Included only if the request had a `fence`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_draining: bool,
+    /// The position of the step in the order in which the task's steps finished, counted from 1. A worker that runs
+    /// steps concurrently returns their outcomes in this order. Absent until the step has been reached and has finished,
+    /// and for a step that finished before cluster version 10.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_order: Option<u32>,
+    /// True if the step has finished and was not undone, but a replay of the task would run it again, because an earlier
+    /// step was undone. To prevent that, list the step in the replay's `keep_steps`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_repeated_by_replay: bool,
 }
 
 words! {
@@ -223,6 +243,10 @@ pub struct StepChildren {
     /// most 64 KiB. Absent if the response omits values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<Box<Task>>,
+    /// All children with their inputs and results, provided that they have finished and their total size is at most
+    /// 64 KiB. Included only if the request had `since`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tasks: Vec<Task>,
 }
 
 /// The problem that has paused a workflow. A pause does not use a retry, and does not undo any step.
@@ -238,6 +262,18 @@ pub struct StepPause {
     /// True if the task waits until a client resumes it. Otherwise the task tries again within a minute.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_resume: bool,
+}
+
+/// The step that an undo task undoes. Its value is in the steps of its task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct UndoneStep {
+    /// The id of the task that has the step, such as `t42`.
+    pub task: String,
+    /// The name of the step.
+    pub step: String,
 }
 
 /// The undo task (compensation) of a step. It runs if the step's task finishes without a result.
@@ -283,6 +319,10 @@ pub struct StoreStep {
     /// The time for which the step's code ran.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took_ms: Option<u64>,
+    /// True if `output` only decides which version of the code the task runs. A replay that keeps any later step then
+    /// keeps this one, too. Nodes before release 0.10.0 refuse this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_patch: bool,
 }
 
 /// A failed try of a step that will be retried.
@@ -320,7 +360,7 @@ pub struct NewStepWait {
     #[serde(rename = "for")]
     pub event: AwaitedEvent,
     /// With `signal`: 1 to 64 names of signals, sleeps and steps with children. The wait ends as soon as the first of
-    /// them occurs.
+    /// them occurs. A later request with other names replaces them, if the wait has not ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub of: Option<Vec<String>>,
     /// The duration after which the wait expires. For a signal, the default is 365 days.
@@ -416,6 +456,8 @@ impl Step {
             is_resting: record.is_resting,
             written: record.written.iter().map(|hash| format!("{hash:016x}")).collect(),
             is_draining: record.is_draining,
+            end_order: (record.end_order > 0).then_some(record.end_order),
+            is_repeated_by_replay: record.is_repeated_by_replay,
             ..Self::default()
         };
         match &record.outcome {
@@ -449,6 +491,7 @@ impl StepChildren {
             done: counts.done,
             failed: counts.failed + counts.cancelled + counts.lost,
             only: None,
+            tasks: Vec::new(),
         })
     }
 }
@@ -459,6 +502,12 @@ impl StepPause {
     pub fn of(task: &state::TaskDetails) -> Option<Self> {
         let pause = task.pause.as_deref()?;
         Some(Self { step: pause.step.clone(), why: pause.why.clone(), needs_resume: task.needs_resume })
+    }
+}
+
+impl From<&state::UndoneStep> for UndoneStep {
+    fn from(undone: &state::UndoneStep) -> Self {
+        Self { task: undone.task.to_string(), step: undone.name.clone() }
     }
 }
 

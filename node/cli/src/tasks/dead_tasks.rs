@@ -38,6 +38,9 @@ pub enum Verb {
     ///
     /// Flags such as --attempt-timeout or --memory replace that setting in the new tasks; all other settings are kept.
     /// An amount of 0 removes a resource request.
+    ///
+    /// If a step of a workflow was undone, the replay runs that step and all later steps again. The command first names
+    /// the finished steps among them that were not undone, and asks for confirmation if it runs in a terminal.
     Replay(Replayed),
     /// Remove the records of dead tasks immediately
     ///
@@ -66,6 +69,9 @@ pub struct Replayed {
     /// Run this step and all later steps again, regardless of their stored outcomes
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
+    /// Keep the value of this finished step, although an earlier step was undone. Can be repeated
+    #[arg(long, value_name = "STEP")]
+    keep_step: Vec<String>,
     #[command(flatten)]
     changes: Box<Changes>,
 }
@@ -105,7 +111,9 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let alive = args.chosen.take_alive(&cluster).await?;
     let is_settled = !alive.is_empty() && args.chosen.tasks.is_empty();
-    let requests = if is_settled { Vec::new() } else { args.chosen.requests(&cluster).await? };
+    let mut requests = if is_settled { Vec::new() } else { args.chosen.requests(&cluster).await? };
+    requests.iter_mut().for_each(|request| request.keep_steps.clone_from(&args.keep_step));
+    steps::replays::announce(&cluster, &requests, output).await?;
     let (mut first_replays, mut has_old_replays) = (Vec::new(), !alive.is_empty());
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
     if !alive.is_empty() {
@@ -127,13 +135,15 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
             first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(room).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
             part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
-            for LeftOutTask { id, needs, is_child, is_closing } in &part.left_out {
+            for LeftOutTask { id, needs, is_child, is_closing, is_rival } in &part.left_out {
                 output.note(if *is_child {
                     format!("{id} is left out: it is a child of {needs}, and runs again only if that task is replayed")
                 } else if *is_closing {
                     format!(
                         "{id} is left out: its children or its undo tasks have not finished; replay it when they have"
                     )
+                } else if *is_rival {
+                    format!("{id} is left out: {needs} has its key and has not finished; replay it when that has")
                 } else {
                     format!("{id} is left out: it needs {needs}, which has no result; to run it anyway, name only {id}")
                 });
@@ -147,7 +157,8 @@ pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diag
         steps::replays::comment(&cluster, task, output).await;
     }
     note_followers(&cluster, &first_replays, output).await;
-    if has_old_replays && (changes.is_some() || !amounts.is_empty() || args.from_step.is_some()) {
+    let names_steps = args.from_step.is_some() || !args.keep_step.is_empty();
+    if has_old_replays && (changes.is_some() || !amounts.is_empty() || names_steps) {
         output.warning(
             "the changes were not applied to a task that was replayed before; replay its replay when that has \
              failed or was cancelled",

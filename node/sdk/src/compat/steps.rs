@@ -1,5 +1,9 @@
-//! The details of the errors of steps, and the suspensions, which a cluster before version 9 does not know.
+//! The actions of steps and the suspensions that older clusters do not know.
 
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::Fence;
 use protocol::state::{StepAction, Suspension};
 use protocol::version::Version;
 
@@ -7,14 +11,24 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::submit::PAUSE;
 
-/// Returns an action without the detail of its error, if the cluster is too old for that.
+/// Returns an action without the detail of its error, or a patch as a plain value, if the cluster is too old for that.
 pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, Error> {
     Ok(match action {
         StepAction::FailWithDetail { fence, message, took, .. } if !client.speaks(Version::V9).await? => {
             StepAction::Fail { fence, message, took }
         }
+        StepAction::Patch { fence, value } if !client.speaks(Version::V10).await? => plain(fence, value),
         action => action,
     })
+}
+
+/// Returns the action that stores a patch in this cluster. Tries for as long as the attempt runs.
+pub(crate) async fn patch(client: &Client, fence: Fence, value: Bytes) -> StepAction {
+    if knows(client, Version::V10).await { StepAction::Patch { fence, value } } else { plain(fence, value) }
+}
+
+fn plain(fence: Fence, value: Bytes) -> StepAction {
+    StepAction::Store { fence, value, effects: Vec::new(), took: Duration::ZERO }
 }
 
 /// Returns a suspension that the cluster knows. Tries for as long as the attempt runs.

@@ -14,10 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use protocol::state::{StepKind, StepOutcome, StepRecord};
+use protocol::TaskId;
+use protocol::state::{MemberView, StepKind, StepOutcome, StepRecord};
 use tokio::sync::OnceCell;
 
+use crate::client::Client;
+use crate::error::Error;
 use crate::handler::effects::Effects;
+use crate::handler::known_steps::{KnownSteps, Update};
 use crate::handler::open_steps::{OpenSteps, Ticket};
 use crate::handler::task_error::{Fault, TaskError};
 
@@ -29,12 +33,15 @@ pub(crate) struct Journal {
     hold: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
-    /// The mistake of a handler that has dropped a step in favour of another. It does not count if the handler fails.
+    /// The mistake of a handler that has dropped a step in favour of one whose order is not stored. It does not count if
+    /// the handler fails.
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
     open: Mutex<OpenSteps>,
     facts: Mutex<Facts>,
+    /// The steps at the last read, once the attempt has read any.
+    known: Mutex<Option<KnownSteps>>,
     /// Set when the attempt has warned of a value that is read in another order.
     pub(crate) order_warning: OnceLock<()>,
     /// The first of a list that only grows, so the code of a step can borrow its context for as long as the attempt's.
@@ -60,6 +67,27 @@ struct Facts {
     /// The number of setbacks after which the cluster has learned of a further step.
     announced: usize,
     failures: Vec<Failure>,
+    /// The setbacks after which the handler has come to no further step.
+    last_setbacks: Vec<String>,
+}
+
+/// An outcome that a handler may catch, or may take as a reason to fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setback {
+    /// An error, or a failed child.
+    Failure,
+    /// The timeout of a wait for a signal.
+    Timeout,
+}
+
+impl Setback {
+    pub(crate) fn of(record: &StepRecord) -> Option<Self> {
+        match record.outcome {
+            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => Some(Self::Failure),
+            Some(StepOutcome::Elapsed) if record.kind != StepKind::Sleep => Some(Self::Timeout),
+            _ => None,
+        }
+    }
 }
 
 /// A step that has returned an error or a failed child.
@@ -131,14 +159,50 @@ impl Journal {
 
     /// Returns false if the attempt has had a step with this name.
     pub(crate) fn claim(&self, name: &str) -> bool {
-        self.facts().used.insert(name.to_owned())
+        let mut facts = self.facts();
+        facts.last_setbacks.clear();
+        facts.used.insert(name.to_owned())
     }
 
-    /// Sets the steps that were stored before this attempt.
-    pub(crate) fn set_stored(&self, steps: Vec<StepRecord>) {
+    /// Reads the steps that the worker lacks, and wakes the parked steps that are ready.
+    pub(crate) async fn read(&self, client: &Client, task: TaskId) -> Result<(), Error> {
+        let cursor = self.known().get_or_insert_with(|| client.step_cache().take(task)).cursor();
+        let update = Update::read(client, task, cursor).await?;
+        let mut known = self.known();
+        let known = known.get_or_insert_default();
+        known.apply(update);
+        self.open().note_read(known.all());
+        Ok(())
+    }
+
+    /// Takes the steps of the first read for those that were stored before this attempt.
+    pub(crate) fn note_loaded(&self) {
+        let known = self.known();
         let mut facts = self.facts();
-        facts.count = steps.len();
-        facts.stored = steps.into_iter().map(|step| (step.name.clone(), step)).collect();
+        facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
+        facts.count = facts.stored.len();
+    }
+
+    /// Keeps the children of an ended step for later attempts on this worker.
+    pub(crate) fn keep_children(&self, ended: &StepRecord, children: &[MemberView]) {
+        self.known().iter_mut().for_each(|known| known.keep_children(ended, children));
+    }
+
+    /// Leaves the steps that were read to the next attempt of the task on this worker.
+    pub(crate) fn hand_on(&self, client: &Client, task: TaskId) {
+        if let Some(known) = self.known().take() {
+            client.step_cache().put(task, known);
+        }
+    }
+
+    /// Returns true if an earlier attempt has come to a step to which this one has not.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.facts().stored.values().any(|step| step.began.is_some())
+    }
+
+    /// Returns true if such a step has ended before the one with this number.
+    pub(crate) fn lacks_end_before(&self, order: u32) -> bool {
+        self.facts().stored.values().any(|step| (1..order).contains(&step.end_order))
     }
 
     /// Returns the stored step with this name, or counts a new one. Call this once for each name.
@@ -156,6 +220,7 @@ impl Journal {
 
     /// Notes the answer to a change of a step.
     pub(crate) fn note_answer(&self, record: &StepRecord) {
+        self.open().note_end(record);
         let mut facts = self.facts();
         facts.has_stored = true;
         facts.is_draining = record.is_draining;
@@ -176,18 +241,20 @@ impl Journal {
         self.facts().is_draining
     }
 
-    /// Notes the outcome that a step returns to the handler.
-    pub(crate) fn note_outcome(&self, began: Ticket, record: &StepRecord) {
+    /// Notes that a step returns a setback to the handler.
+    pub(crate) fn note_setback(&self, began: Ticket, name: &str, setback: Setback) {
         let ended = self.open().newest();
         let mut facts = self.facts();
-        match record.outcome {
-            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => {
-                facts.setbacks += 1;
-                facts.failures.push(Failure { name: record.name.clone(), began, ended });
-            }
-            Some(StepOutcome::Elapsed) if record.kind != StepKind::Sleep => facts.setbacks += 1,
-            _ => {}
+        facts.setbacks += 1;
+        facts.last_setbacks.push(name.to_owned());
+        if setback == Setback::Failure {
+            facts.failures.push(Failure { name: name.to_owned(), began, ended });
         }
+    }
+
+    /// Returns the setbacks on which the handler has built nothing.
+    pub(crate) fn last_setbacks(&self) -> Vec<String> {
+        self.facts().last_setbacks.clone()
     }
 
     /// Returns the number of setbacks, unless the cluster knows that the handler has continued after all of them.
@@ -215,6 +282,10 @@ impl Journal {
             place = &earlier.next;
         }
         place.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Option<KnownSteps>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn facts(&self) -> MutexGuard<'_, Facts> {

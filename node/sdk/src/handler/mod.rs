@@ -7,6 +7,7 @@ pub mod exec;
 pub mod gpus;
 pub mod janitor;
 pub mod journal;
+pub(crate) mod known_steps;
 pub mod lease;
 pub mod lost_attempt;
 mod newer_input;

@@ -1,6 +1,15 @@
-//! The steps that a handler awaits side by side.
+//! The steps that a handler awaits side by side, and the order in which they return (W23 in `docs/internals/rules.md`).
+//!
+//! A step that has its outcome waits for its **turn**. Whenever the handler is at rest, the driver gives the turn to the
+//! open step that the cluster has ended first. New work begins only when no open step has an outcome, so the loser of
+//! a race is dropped before it can run again.
+//!
+//! # Invariants
+//!
+//! * The first attempt follows the same rule as all later ones.
+//! * A step that the handler holds without polling it keeps no other step from its turn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::Waker;
 
 use protocol::state::StepRecord;
@@ -12,6 +21,23 @@ pub(crate) struct OpenSteps {
     newest: Ticket,
     /// The newest ticket at the time when a step last returned.
     overtaken: Ticket,
+    /// True if the order of the step that returned last is stored.
+    is_order_stored: bool,
+    /// True from the return of a step until the handler is at rest.
+    is_reacting: bool,
+    /// The number of steps that have begun or returned.
+    changes: u64,
+    ends: Ends,
+}
+
+/// The [`StepRecord::end_order`] of the steps, as far as the attempt knows them.
+#[derive(Default)]
+struct Ends {
+    by_name: HashMap<String, u32>,
+    /// All ends up to this number are known.
+    complete: u32,
+    /// The greater numbers that are known.
+    scattered: BTreeSet<u32>,
 }
 
 /// The position of a step in the order in which the steps of an attempt began, counted from 1.
@@ -21,11 +47,15 @@ pub(crate) struct Ticket(u64);
 struct OpenStep {
     name: String,
     phase: Phase,
+    /// True if it returns without an outcome, like the start of a timer. Such steps go first.
+    is_start: bool,
     waker: Waker,
     /// The record that has ended its wait.
     ready: Option<Box<StepRecord>>,
     /// The number of roll calls since the handler last polled it.
     missed_calls: u8,
+    /// The number of changes at the time when it was last called because others waited for it.
+    called_at: u64,
 }
 
 /// The state of an open step.
@@ -33,6 +63,10 @@ struct OpenStep {
 pub(crate) enum Phase {
     /// Its code or a request runs.
     Active,
+    /// It has no outcome, and waits for the permission to begin.
+    Beginning,
+    /// It has its outcome, and waits for its turn.
+    Returning,
     /// It waits until its record is ready.
     Parked,
     /// It waits in the same way, but can continue only in the next attempt.
@@ -41,18 +75,38 @@ pub(crate) enum Phase {
     Halted,
 }
 
+/// The next event of a handler that is at rest.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// This step returns. It has this number, or zero if its order is not stored.
+    Return(Ticket, u32),
+    /// The steps without an outcome begin.
+    Begin,
+    /// This step goes first, but still has work to do.
+    Await(Ticket),
+    /// Another step has ended before the one that could return, and the attempt must learn which one.
+    Read,
+    /// No step waits for its turn.
+    Nothing,
+}
+
 impl OpenSteps {
-    pub(crate) fn enter(&mut self, name: &str) -> Ticket {
+    pub(crate) fn enter(&mut self, name: &str, is_start: bool) -> Ticket {
         self.newest.0 += 1;
-        let (name, waker) = (name.to_owned(), Waker::noop().clone());
-        self.steps.insert(self.newest, OpenStep { name, phase: Phase::Active, waker, ready: None, missed_calls: 0 });
+        self.changes += 1;
+        let (name, waker, phase) = (name.to_owned(), Waker::noop().clone(), Phase::Active);
+        self.steps
+            .insert(self.newest, OpenStep { name, phase, is_start, waker, ready: None, missed_calls: 0, called_at: 0 });
         self.newest
     }
 
     /// Removes a step that returns to the handler.
     pub(crate) fn leave(&mut self, ticket: Ticket) {
-        self.remove(ticket);
-        self.overtaken = self.newest;
+        if let Some(step) = self.steps.remove(&ticket).filter(|step| !step.is_start) {
+            self.is_order_stored = self.ends.by_name.contains_key(&step.name);
+        }
+        (self.overtaken, self.is_reacting) = (self.newest, true);
+        self.changes += 1;
     }
 
     pub(crate) fn remove(&mut self, ticket: Ticket) {
@@ -63,9 +117,18 @@ impl OpenSteps {
         self.newest
     }
 
-    /// Returns true if another step has returned since this one began.
-    pub(crate) fn is_overtaken(&self, ticket: Ticket) -> bool {
-        ticket <= self.overtaken
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Returns true if the handler drops this step because of the outcome of another one, and not because of a clock.
+    pub(crate) fn has_lost_race(&self, ticket: Ticket) -> bool {
+        ticket <= self.overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
+    }
+
+    /// Returns true if each attempt gets the last outcome at the same point.
+    pub(crate) fn is_order_stored(&self) -> bool {
+        self.is_order_stored
     }
 
     pub(crate) fn name(&self, ticket: Ticket) -> String {
@@ -94,10 +157,7 @@ impl OpenSteps {
 
     /// Wakes all steps, to find those that the handler holds without polling them, as in a buffered stream.
     pub(crate) fn call_roll(&mut self) {
-        for step in self.steps.values_mut() {
-            step.missed_calls = step.missed_calls.saturating_add(1);
-            step.waker.wake_by_ref();
-        }
+        self.steps.values_mut().for_each(OpenStep::call);
     }
 
     /// Returns true if a step is active, and the handler polls it.
@@ -105,8 +165,8 @@ impl OpenSteps {
         self.steps.values().any(|step| step.phase == Phase::Active && step.missed_calls < MISSED_CALLS_MAX)
     }
 
-    pub(crate) fn has_parked(&self) -> bool {
-        self.steps.values().any(|step| step.phase == Phase::Parked)
+    pub(crate) fn has(&self, phase: Phase) -> bool {
+        self.steps.values().any(|step| step.phase == phase)
     }
 
     /// Returns the names of the steps that wait.
@@ -121,10 +181,25 @@ impl OpenSteps {
         (holders, self.steps.len() - holders)
     }
 
-    /// Wakes the parked steps whose records are ready.
-    pub(crate) fn release(&mut self, records: &[StepRecord]) {
-        let ready = records.iter().filter(|record| is_ready(record));
-        let ready: BTreeMap<&str, &StepRecord> = ready.map(|record| (record.name.as_str(), record)).collect();
+    /// Notes the answer to a change of a step.
+    pub(crate) fn note_end(&mut self, record: &StepRecord) {
+        let ends = &mut self.ends;
+        if record.end_order > 0 {
+            ends.by_name.insert(record.name.clone(), record.end_order);
+            ends.scattered.extend((record.end_order > ends.complete).then_some(record.end_order));
+        }
+        while ends.scattered.remove(&ends.complete.saturating_add(1)) {
+            ends.complete += 1;
+        }
+    }
+
+    /// Notes the steps that a read has brought, and wakes the parked ones whose records are ready.
+    pub(crate) fn note_read<'a>(&mut self, records: impl Iterator<Item = &'a StepRecord>) {
+        let ready: BTreeMap<&str, &StepRecord> =
+            records.filter(|record| is_ready(record)).map(|record| (record.name.as_str(), record)).collect();
+        // A replay lacks the numbers of the steps that it has not inherited.
+        self.ends.complete = ready.values().map(|record| record.end_order).fold(self.ends.complete, u32::max);
+        ready.values().for_each(|record| self.note_end(record));
         for step in self.steps.values_mut().filter(|step| step.phase == Phase::Parked) {
             if let Some(&record) = ready.get(step.name.as_str()) {
                 (step.phase, step.ready) = (Phase::Active, Some(Box::new(record.clone())));
@@ -135,6 +210,61 @@ impl OpenSteps {
 
     pub(crate) fn take_ready(&mut self, ticket: Ticket) -> Option<StepRecord> {
         self.steps.get_mut(&ticket)?.ready.take().map(|record| *record)
+    }
+
+    /// Notes that the handler is at rest.
+    pub(crate) fn note_rest(&mut self) {
+        self.is_reacting = false;
+    }
+
+    /// Returns the next event of a handler that is at rest.
+    pub(crate) fn next(&self) -> Next {
+        let polled = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != Phase::Halted);
+        let Some((rank, ticket)) = polled().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min() else {
+            return if polled().any(|(_, step)| step.phase == Phase::Beginning) { Next::Begin } else { Next::Nothing };
+        };
+        let may_have_ended = |step: &OpenStep| self.rank(step).is_none();
+        match self.steps[&ticket].phase {
+            Phase::Returning if rank > self.ends.complete && polled().any(|(_, it)| may_have_ended(it)) => Next::Read,
+            Phase::Returning | Phase::Beginning => Next::Return(ticket, rank),
+            Phase::Parked | Phase::Deferred => Next::Read,
+            Phase::Active | Phase::Halted => Next::Await(ticket),
+        }
+    }
+
+    /// Wakes the steps of an event. Returns false if there are none.
+    pub(crate) fn proceed(&mut self, next: Next) -> bool {
+        let (changes, mut has_woken) = (self.changes, false);
+        for (ticket, step) in &mut self.steps {
+            match next {
+                Next::Return(chosen, _) if chosen == *ticket => step.phase = Phase::Active,
+                Next::Begin if step.phase == Phase::Beginning => step.phase = Phase::Active,
+                // The call shows whether the handler still polls the step.
+                Next::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
+                _ => continue,
+            }
+            step.call();
+            has_woken = true;
+        }
+        has_woken
+    }
+
+    /// Returns the position of a step among those that return, if it is known.
+    fn rank(&self, step: &OpenStep) -> Option<u32> {
+        let stored = self.ends.by_name.get(&step.name).copied().filter(|_| !step.is_start);
+        stored.or((step.is_start || step.phase == Phase::Returning).then_some(0))
+    }
+}
+
+impl OpenStep {
+    fn call(&mut self) {
+        self.missed_calls = self.missed_calls.saturating_add(1);
+        self.waker.wake_by_ref();
+    }
+
+    /// Returns true if the handler has polled it since the last call. That is certain only while the handler is at rest.
+    fn is_polled(&self) -> bool {
+        self.missed_calls == 0
     }
 }
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use actors::WorkerLease;
 use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
-use protocol::state::{Delivery, Resources, TaskEffect};
+use protocol::state::{Delivery, Resources, TaskEffect, UndoneStep};
 use protocol::worker::{Allocation, GRACE, LAST_WORDS, Run};
 use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
@@ -53,6 +53,9 @@ pub struct TaskCx {
     has_steps: bool,
     is_child: bool,
     undoes_step: bool,
+    undone_step: Option<Box<UndoneStep>>,
+    /// The end of the time limit of the attempt.
+    time_limit: Option<Instant>,
     /// False if the task runs at most once.
     pub(crate) may_repeat: bool,
     restarts: u32,
@@ -79,6 +82,8 @@ struct Shared {
     resumed_key: Option<String>,
     journal: OnceLock<Box<Journal>>,
     pauses_on_errors: AtomicBool,
+    /// True if the handler has called [`TaskCx::cancelled`].
+    watches_cancellation: AtomicBool,
     /// Cancelled when the processes of the attempt have freed its resources.
     freed: OnceLock<CancellationToken>,
 }
@@ -138,8 +143,17 @@ impl TaskCx {
             }
         };
         let once_key = given_key.map_or_else(OnceLock::new, OnceLock::from);
-        let (effects, journal, pauses_on_errors, freed) = Default::default();
-        let shared = Arc::new(Shared { cluster, once_key, effects, resumed_key, journal, pauses_on_errors, freed });
+        let (effects, journal, pauses_on_errors, watches_cancellation, freed) = Default::default();
+        let shared = Arc::new(Shared {
+            cluster,
+            once_key,
+            effects,
+            resumed_key,
+            journal,
+            pauses_on_errors,
+            watches_cancellation,
+            freed,
+        });
         let (reports, runtime) = (Reports::default(), Handle::try_current().ok());
         Self {
             attempt: grant.attempt,
@@ -153,6 +167,8 @@ impl TaskCx {
             has_steps: run.options.has_steps,
             is_child: run.options.is_child,
             undoes_step: run.options.undoes_step,
+            undone_step: run.options.undone_step.clone(),
+            time_limit: Some(grant.timeout).filter(|it| !it.is_zero()).and_then(|it| Instant::now().checked_add(it)),
             may_repeat: grant.delivery != Delivery::AtMostOnce,
             restarts: run.options.restarts,
             lease: None,
@@ -180,6 +196,15 @@ impl TaskCx {
 
     pub(crate) fn lease(&self) -> Option<WorkerLease> {
         self.lease.as_ref()?.get()
+    }
+
+    /// Returns the time until the attempt reaches its time limit, if it has one.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        Some(self.time_limit?.saturating_duration_since(Instant::now()))
+    }
+
+    pub(crate) fn is_watching_cancellation(&self) -> bool {
+        self.shared.watches_cancellation.load(Ordering::Relaxed)
     }
 
     pub(crate) fn pauses_on_errors(&self) -> bool {
@@ -317,6 +342,7 @@ impl TaskCx {
     /// # Ok(()) }
     /// ```
     pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
+        self.shared.watches_cancellation.store(true, Ordering::Relaxed);
         self.ending.token().cancelled()
     }
 
@@ -434,6 +460,9 @@ pub trait TaskCxInternals {
     /// Returns true if the task is the undo task of a step, or replays one.
     fn undoes_step(&self) -> bool;
 
+    /// Returns that step, if the cluster knows it.
+    fn undone_step(&self) -> Option<&UndoneStep>;
+
     /// Returns the beginning of the idempotency keys of the task's steps. A replay keeps it if it takes the steps over.
     fn step_key(&self) -> &str;
 
@@ -509,6 +538,10 @@ impl TaskCxInternals for TaskCx {
 
     fn undoes_step(&self) -> bool {
         self.undoes_step
+    }
+
+    fn undone_step(&self) -> Option<&UndoneStep> {
+        self.undone_step.as_deref()
     }
 
     fn step_key(&self) -> &str {

@@ -9,10 +9,13 @@ use crate::client::{ClientInternals as _, until_answered};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// Blames the step whose stored error a handler has returned, if it is one, and those that have failed beside it.
+/// Blames the step whose stored error a handler has returned, if it is one, and those that have failed beside it. Also
+/// blames the failures and timeouts on which the handler has built nothing.
 pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
-    let Some(step) = error.step() else { return };
-    for failed in cx.journal().failed_with(step) {
+    let Some(journal) = cx.begun_journal() else { return };
+    let mut steps = error.step().map(|step| journal.failed_with(step)).unwrap_or_default();
+    steps.extend(journal.last_setbacks());
+    for failed in steps {
         blame(cx, &failed).await;
     }
 }

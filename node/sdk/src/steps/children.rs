@@ -12,6 +12,7 @@ use std::future::{IntoFuture, Pending};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use protocol::TaskId;
 use protocol::state::{StepKind, StepRecord};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -20,11 +21,14 @@ use self::inputs::Inputs;
 pub use self::outcomes::ChildError;
 pub(super) use self::outcomes::Reader;
 use self::stored::Stored;
+pub(super) use self::stored::only_output;
 use self::upload::Upload;
 use super::hashed;
 use super::started::Started;
 use super::turn::{Turn, undo_task};
 use crate::canonical::{Sorted, has_hash_order};
+use crate::client::ClientInternals as _;
+use crate::handler::journal::StepCx;
 use crate::handler::task::TaskHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -230,14 +234,44 @@ impl<'a, T: Send + 'a> Child<'a, T> {
         Self(self.0.undo_with(task))
     }
 
-    /// Submits the child without waiting for it. The child is cancelled if this task finishes or restarts first.
+    /// Submits the child as an independent task, and returns its id. Unlike a child that is [started](Self::start), it
+    /// keeps running when this task finishes, restarts or is cancelled, and its failure makes it a dead task.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// let survey = cx.call_raw("survey", "send-survey", "7").detach().await?;
+    /// cx.log(format!("{survey} sends the survey"));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The submission is a [step](TaskCx::step), and the task's idempotency key is derived from the key of that step.
+    ///
+    /// # Errors
+    ///
+    /// A fatal error if the task is invalid.
+    pub fn detach(self) -> BoxFuture<'a, Result<TaskId, TaskError>> {
+        let Children { cx, name, upload: Upload { mut tasks, undo, .. }, .. } = self.0;
+        let task = tasks.next().expect("a call has one child").into_definition();
+        let submit = move |step: &'a StepCx| async move {
+            let mut task = task?;
+            // A token with a prefix may use a key that begins with the kind.
+            task.spec.once_key.get_or_insert_with(|| format!("{}/{}", task.spec.kind, step.once_key()));
+            let submitted = cx.client().record(vec![task]).await?;
+            submitted.first().map(|it| it.task).ok_or_else(|| TaskError::retry("the cluster has recorded no task"))
+        };
+        cx.step(name, submit).undone_by(undo).into_future()
+    }
+
+    /// Submits the child without waiting for it. The child is cancelled if this task finishes or restarts first. Use
+    /// [`Self::detach`] for a child that must outlive this task.
     ///
     /// # Errors
     ///
     /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn start(self) -> BoxFuture<'a, Result<Started<'a, T>, TaskError>> {
         Box::pin(async move {
-            let turn = self.0.open()?;
+            let turn = Turn::open_start(self.0.cx, self.0.name.clone(), StepKind::Children)?;
             let (record, reader) = turn.run(self.0.submit(&turn).boxed()).await;
             Ok(Started::child(turn.cx, record, reader))
         })

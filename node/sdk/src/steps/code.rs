@@ -18,6 +18,7 @@ use super::endings::is_in_workflow;
 use super::order;
 use super::tries::Tries;
 use super::turn::{Turn, is_finished, lost_right, undo_task};
+use crate::compat;
 use crate::error::Error;
 use crate::handler::conversions::IntoTaskError;
 use crate::handler::journal::StepCx;
@@ -51,6 +52,7 @@ pub struct Step<'a, T> {
     code: Code<'a, T>,
     undo: Option<Result<TaskDefinition, Error>>,
     tries: Option<Tries>,
+    is_patch: bool,
 }
 
 type Code<'a, T> = Box<dyn FnOnce(&'a StepCx) -> BoxFuture<'a, Result<T, TaskError>> + Send + 'a>;
@@ -81,11 +83,10 @@ impl TaskCx {
     ///   128 bytes and must be unique within the task; in a loop, add the index to the name. A task can have up to
     ///   1,000 steps.
     /// * Await every step in the handler itself, not inside another step or in a spawned task.
-    /// * Steps run concurrently in `join!`, `try_join!` and `join_all`. The order in which they finish is not stored,
-    ///   so use [`Self::first`] for a race, not `select!`.
-    /// * When one step fails, `try_join!` drops the code of the other steps, and their values are not stored. Return
-    ///   that error from the handler, so that the undo tasks of the dropped steps run as well. To let the other steps
-    ///   finish, or to continue after the error, use `join!`.
+    /// * Steps run concurrently in `join!`, `try_join!`, `join_all` and `select!`. The cluster stores the order in which
+    ///   they finish, so every attempt sees the same order, and the same winner of a `select!`.
+    /// * `select!` drops the steps that have lost, and `try_join!` drops the other steps when one fails. Their code stops
+    ///   where it is, and does not run again. Their undo tasks stay recorded.
     /// * Code outside of steps runs again in every attempt, so read clocks and generate random numbers only inside
     ///   steps. [Effects](TaskCx::effects) that are added outside of steps are committed only by the attempt that
     ///   returns the result.
@@ -113,7 +114,7 @@ impl TaskCx {
         T: Serialize + DeserializeOwned + Send + 'a,
         F: Future<Output = Result<T, TaskError>> + Send + 'a,
     {
-        Step { cx: self, name: name.into(), code: boxed(code), undo: None, tries: None }
+        Step { cx: self, name: name.into(), code: boxed(code), undo: None, tries: None, is_patch: false }
     }
 
     /// Like [`Self::step`], but the code can return any error type that a task may return, such as `anyhow::Error`.
@@ -130,6 +131,26 @@ impl TaskCx {
         self.step(name, move |step| async move { code(step).await.map_err(E::into_task_error) })
     }
 
+    /// Returns true if this task should run new code at this point, and false if it passed the point before the code
+    /// was deployed. The answer is stored as a [step](Self::step) with this name, so it is the same in every attempt.
+    ///
+    /// ```no_run
+    /// # use tenure::prelude::*;
+    /// # async fn screen() -> Result<(), TaskError> { Ok(()) }
+    /// # async fn example(cx: &TaskCx) -> Result<(), TaskError> {
+    /// if cx.patched("with screening").await? {
+    ///     cx.step("screen", |_| screen()).await?; // not for orders that were already paid
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails only if it is awaited in a spawned task instead of the handler.
+    pub fn patched(&self, name: impl Into<String>) -> BoxFuture<'_, Result<bool, TaskError>> {
+        Step { is_patch: true, ..self.step(name, |_| async { Ok(!self.journal().is_behind()) }) }.into_future()
+    }
+
     /// Returns the [idempotency key](StepCx::once_key) of the step with this name. You can use it as the input of the
     /// step's undo task, for example.
     #[must_use]
@@ -144,7 +165,8 @@ impl<T> Step<'_, T> {
     /// have up to 64 steps with undo tasks.
     ///
     /// The undo task may run more than once, and it may run although the side effect never happened. Its input should
-    /// therefore identify the side effect, for example by the key from [`TaskCx::once_key_of`].
+    /// therefore identify the side effect, for example by the key from [`TaskCx::once_key_of`]. It can read the value of
+    /// the step with [`TaskCx::undone_value`].
     pub fn undo<H: TaskHandler<Input: Serialize>>(self, input: H::Input) -> Self {
         Self { undo: Some(undo_task::<H>(&input)), ..self }
     }
@@ -161,6 +183,10 @@ impl<T> Step<'_, T> {
     /// ```
     pub fn undo_with<U>(self, task: Submit<U>) -> Self {
         Self { undo: Some(task.into_definition()), ..self }
+    }
+
+    pub(super) fn undone_by(self, undo: Option<Result<TaskDefinition, Error>>) -> Self {
+        Self { undo, ..self }
     }
 
     /// Sets how many times the step's code is retried after a retryable error, a panic or a timeout. These retries do
@@ -233,7 +259,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
 
     /// Runs the code, and stores its outcome. `failed` is the number of earlier tries, if the step has a record.
     async fn try_once(self, turn: &Turn<'_>, failed: Option<u32>) -> StepRecord {
-        let Self { cx, code, undo, tries, .. } = self;
+        let Self { cx, code, undo, tries, is_patch, .. } = self;
         let fence = cx.fence();
         hand_over_if_draining(turn).await;
         if let Some(undo) = undo {
@@ -249,6 +275,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);
         let (took, effects) = (began.elapsed(), step.effects().take());
         match returned {
+            Ok(Ok(value)) if is_patch => turn.send(compat::steps::patch(cx.client(), fence, value.into()).await).await,
             Ok(Ok(value)) => {
                 let written: Vec<u64> = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
                 let mut record = turn.send(StepAction::Store { fence, value: value.into(), effects, took }).await;

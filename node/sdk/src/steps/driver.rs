@@ -1,29 +1,35 @@
 //! The driver of a handler: it polls the handler until it returns, a step halts it, or all its steps wait.
 //!
-//! The driver cannot look into a handler. So each poll gets a new waker, whose clones show what the handler awaits.
+//! The driver cannot look into a handler. So each poll gets a new waker, whose clones show what the handler awaits. The
+//! handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything but steps.
 //!
 //! # Invariants
 //!
+//! * Steps return one at a time, and only while the handler is at rest.
 //! * Active steps finish before a halt or a suspension, unless the attempt must stop.
-//! * A handler that awaits nothing but waits is suspended without a delay.
+//! * A handler that awaits nothing but waits is suspended without a delay. One that is certainly busy is never
+//!   suspended: it continues, or its task pauses.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::state::Suspension;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
-use super::turn::warn_of_other_work;
+use super::turn::{pause_beside_wait, quoted, warn_of_other_work};
+use crate::handler::open_steps::{Next, Phase};
+use crate::handler::slot::{Slot, Wait};
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
+use crate::tasks::submit::PAUSE;
 
 /// Runs a handler, and drops its future.
 pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes) -> Result<Bytes, TaskError> {
@@ -35,29 +41,93 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     let returned = match before_steps.await {
         Poll::Ready(returned) => returned,
         // All attempts have this future, and few have steps.
-        Poll::Pending => Box::pin(Driver { cx, handler, reprieve: None }.run()).await,
+        Poll::Pending => Box::pin(Driver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
-    journal.halted_by().or(lost_race).cloned().map_or(returned, Err)
+    let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
+    if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
+        journal.hand_on(cx.client(), cx.task());
+    }
+    ending
 }
 
 /// The driver of a handler that has come to a step.
 struct Driver<'a> {
     cx: &'a TaskCx,
     handler: BoxFuture<'a, Result<Bytes, TaskError>>,
-    /// The time that is left for other work of the handler, while all its steps wait.
-    reprieve: Option<Pin<Box<Sleep>>>,
+    /// The number of polls since the handler was last at rest.
+    restless_polls: u32,
+    /// The time until the next roll call, and the next read for parked steps.
+    tick: Timer,
+    reading: Option<BoxFuture<'a, ()>>,
+    /// The time that is left for a busy handler to come to the steps that have ended before an open one.
+    catching_up: Option<Timer>,
+    standstill: Option<Standstill>,
 }
 
-impl Driver<'_> {
+type Timer = Pin<Box<Sleep>>;
+
+/// A time in which all steps wait, but the handler may be busy.
+struct Standstill {
+    /// The number of changes of the steps at its beginning.
+    changes: u64,
+    began: Instant,
+    timer: Timer,
+    /// The slot, once it is lent. The awaited children may need it.
+    lent: Option<Option<Wait>>,
+}
+
+/// The work that a handler awaits beside its steps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OtherWork {
+    None,
+    /// A set of futures with wakers of its own, such as a large `join_all`, may hold nothing but steps.
+    Hidden,
+    /// It may be only [`TaskCx::cancelled`].
+    Doubtful,
+    Certain,
+}
+
+impl<'a> Driver<'a> {
+    fn new(cx: &'a TaskCx, handler: BoxFuture<'a, Result<Bytes, TaskError>>) -> Self {
+        let tick = Box::pin(sleep(TICK));
+        Self { cx, handler, restless_polls: 0, tick, reading: None, catching_up: None, standstill: None }
+    }
+
     async fn run(mut self) -> Result<Bytes, TaskError> {
-        let mut watch = pin!(watch(self.cx));
         poll_fn(|context| {
-            let _ = watch.as_mut().poll(context);
+            self.poll_watch(context);
             self.poll_handler(context)
         })
         .await
+    }
+
+    /// Lets parked steps continue while the attempt runs.
+    fn poll_watch(&mut self, context: &mut Context<'_>) {
+        while self.tick.as_mut().poll(context).is_ready() {
+            self.tick.as_mut().reset(Instant::now() + TICK);
+            self.cx.journal().open().call_roll();
+            if self.cx.journal().open().has(Phase::Parked) {
+                self.begin_read(Duration::ZERO, |_| true);
+            }
+        }
+        if self.reading.as_mut().is_some_and(|reading| reading.as_mut().poll(context).is_ready()) {
+            self.reading = None;
+        }
+    }
+
+    /// Reads the steps after a delay, if that is still needed and no read is in flight.
+    fn begin_read(&mut self, delay: Duration, is_needed: fn(Next) -> bool) {
+        let cx = self.cx;
+        let read = async move {
+            sleep(delay).await;
+            let next = cx.journal().open().next();
+            if is_needed(next) && cx.journal().read(cx.client(), cx.task()).await.is_err() {
+                sleep(PAUSE).await;
+            }
+        };
+        self.reading.get_or_insert_with(|| read.boxed());
     }
 
     fn poll_handler(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, TaskError>> {
@@ -67,35 +137,104 @@ impl Driver<'_> {
             return Poll::Ready(returned);
         }
         let journal = self.cx.journal();
-        let has_active = journal.open().has_active();
         if let Some(error) = journal.halted_by() {
+            let has_active = journal.open().has_active();
             return if has_active && !self.cx.is_cancelled() { Poll::Pending } else { Poll::Ready(Err(error.clone())) };
         }
-        let awaited = if has_active { Vec::new() } else { journal.open().awaited() };
-        let Some(first) = awaited.first() else {
-            self.reprieve = None;
+        let is_woken = probe.is_woken.load(Ordering::SeqCst);
+        if is_woken && self.restless_polls < RESTLESS_POLLS_MAX {
+            self.restless_polls += 1;
             return Poll::Pending;
-        };
-        let (direct, indirect) = journal.open().holders_of(&waker);
+        }
+        self.restless_polls = 0;
+        journal.open().note_rest();
         // `probe` and `waker` count, too.
-        if Arc::strong_count(&probe) > direct + 2 || probe.is_woken.load(Ordering::SeqCst) {
-            ready!(self.poll_reprieve(context));
-            // A set of futures with wakers of its own, such as a large `join_all`, may hold nothing but steps.
-            if indirect == 0 {
+        let other_work = self.other_work(&waker, Arc::strong_count(&probe) - 2 + usize::from(is_woken));
+        ready!(self.poll_turns(other_work, context));
+        let ending = ready!(self.poll_suspension(other_work, context));
+        journal.halt(ending.clone());
+        Poll::Ready(Err(ending))
+    }
+
+    fn other_work(&self, waker: &Waker, clones: usize) -> OtherWork {
+        let (direct, indirect) = self.cx.journal().open().holders_of(waker);
+        match clones.saturating_sub(direct) {
+            0 => OtherWork::None,
+            _ if indirect > 0 => OtherWork::Hidden,
+            1 if self.cx.is_watching_cancellation() => OtherWork::Doubtful,
+            _ => OtherWork::Certain,
+        }
+    }
+
+    /// Gives the turn to the next step. Is ready if no step waits for its turn.
+    fn poll_turns(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
+        let journal = self.cx.journal();
+        let next = journal.open().next();
+        let order = match next {
+            Next::Nothing => return Poll::Ready(()),
+            Next::Return(_, order) => order,
+            Next::Begin => u32::MAX,
+            Next::Await(_) => 0,
+            Next::Read => {
+                if self.reading.is_none() {
+                    // The answer to another step's request may be about to tell.
+                    self.begin_read(ANSWER_DELAY, |next| next == Next::Read);
+                    context.waker().wake_by_ref();
+                }
+                return Poll::Pending;
+            }
+        };
+        if other_work == OtherWork::Certain && !journal.open().has_active() && journal.lacks_end_before(order) {
+            ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
+        } else if order > 0 {
+            self.catching_up.take_if(|timer| !timer.is_elapsed());
+        }
+        if journal.open().proceed(next) {
+            // The handler may hold the step without polling it, and then the next one needs its turn.
+            context.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// Returns the end of an attempt whose steps all wait.
+    fn poll_suspension(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<TaskError> {
+        let (awaited, changes, is_deferred) = {
+            let open = self.cx.journal().open();
+            (if open.has_active() { Vec::new() } else { open.awaited() }, open.changes(), open.has(Phase::Deferred))
+        };
+        self.standstill.take_if(|standstill| awaited.is_empty() || standstill.changes != changes);
+        let Some(first) = awaited.first() else { return Poll::Pending };
+        if other_work != OtherWork::None {
+            let standstill = self.standstill.get_or_insert_with(|| {
+                // The clone may be left from work that has just ended. A further poll tells.
+                context.waker().wake_by_ref();
+                Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(REPRIEVE)), lent: None }
+            });
+            ready!(standstill.timer.as_mut().poll(context));
+            // A step that waits for its retry can continue only in the next attempt.
+            if other_work == OtherWork::Certain && !is_deferred {
+                ready!(standstill.poll_extension(self.cx, context));
+                let wait = quoted(first);
+                return Poll::Ready(pause_beside_wait(&format!(
+                    "a timeout or other work goes on beside the wait {wait}"
+                )));
+            }
+            if other_work != OtherWork::Hidden {
                 warn_of_other_work(self.cx, first);
             }
         }
-        let suspended = TaskError::suspended(Suspension::any(awaited));
-        journal.halt(suspended.clone());
-        Poll::Ready(Err(suspended))
+        Poll::Ready(TaskError::suspended(Suspension::any(awaited)))
     }
+}
 
-    fn poll_reprieve(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.reprieve.is_none() {
-            // The clone may be left from work that has just ended. A further poll tells.
-            context.waker().wake_by_ref();
+impl Standstill {
+    /// Gives a busy handler more time, and lends its slot meanwhile. The attempt must not reach its time limit.
+    fn poll_extension(&mut self, cx: &TaskCx, context: &mut Context<'_>) -> Poll<()> {
+        if self.lent.is_none() {
+            self.lent = Some(Slot::lend_current(None));
+            self.timer.as_mut().reset(self.began + cx.time_left().map_or(BUSY_MAX, |left| BUSY_MAX.min(left / 2)));
         }
-        self.reprieve.get_or_insert_with(|| Box::pin(sleep(REPRIEVE))).as_mut().poll(context)
+        self.timer.as_mut().poll(context)
     }
 }
 
@@ -112,21 +251,21 @@ impl Wake for Probe {
     }
 }
 
-/// Lets parked steps continue while others keep the attempt running.
-async fn watch(cx: &TaskCx) -> Infallible {
-    let journal = cx.journal();
-    loop {
-        sleep(WATCH_EVERY).await;
-        journal.open().call_roll();
-        let has_parked = journal.open().has_parked();
-        if has_parked && let Ok(records) = cx.client().steps(cx.task()).await {
-            journal.open().release(&records);
-        }
-    }
-}
-
-/// The longest time for which work outside of steps delays a suspension.
+/// The longest time for which possible work outside of steps delays a suspension.
 const REPRIEVE: Duration = Duration::from_secs(1);
 
+/// The time after which a task pauses if its handler is busy beside waits.
+const BUSY_MAX: Duration = Duration::from_secs(30);
+
+/// The longest time for which a busy handler delays an outcome, because it has not come to an earlier one. The code may
+/// have lost that step in a deployment, so an attempt waits so long only once.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
 /// The time between two reads for parked steps.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_secs(1);
+
+/// The time for which a missing number is expected in another answer, before the steps are read.
+const ANSWER_DELAY: Duration = Duration::from_millis(2);
+
+/// A handler that wakes itself so often counts as being at rest. Otherwise a loop that yields would stop all steps.
+const RESTLESS_POLLS_MAX: u32 = 64;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::state::bounds::SIGNAL_TIMEOUT;
-use protocol::state::{StepAction, StepKind, StepOutcome, When};
+use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
 
 use super::started::Started;
@@ -113,7 +113,13 @@ impl<'a, E: Send + 'a> First<'a, E> {
         } else {
             StepAction::First { fence: cx.fence(), of: sources.clone(), until }
         };
-        let record = turn.ended(turn.begin_wait(action).await).await;
+        // A deployment may have changed the sources of an open race.
+        let is_outdated = |known: &StepRecord| known.outcome.is_none() && !known.of.is_empty() && known.of != sources;
+        let record = match turn.reach().await {
+            Some(known) if !is_outdated(&known) => known,
+            _ => turn.send(action).await,
+        };
+        let record = turn.ended(record).await;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
         let winner = record.winner.unwrap_or(name);
         let Some(place) = sources.iter().position(|source| *source == winner) else {

@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
+use protocol::state::{
+    Operation, Query, Remedy, SignalWithStart, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord,
+    Submitted,
+};
 use serde::Serialize;
 
 use crate::client::{Client, ClientInternals as _};
@@ -55,7 +58,7 @@ impl Client {
     /// [`Error::Step`] if the signal already has a different value, or if the wait for it has timed out.
     /// [`Error::Ended`] if the task has finished without receiving the signal; see [`Error`].
     pub async fn signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let value = encode(value)?;
+        let value = encode_signal(value)?;
         self.signal_raw(task, name, value).await
     }
 
@@ -72,7 +75,8 @@ impl Client {
 
     /// Adds a signal to a task's signal queue. The value is serialized as JSON, of at most 256 KiB. The task's waits
     /// consume the signals with the same name in order, and each signal is consumed only once, even if the task
-    /// restarts.
+    /// restarts. If the task has failed and was replayed, the replay gets the signal. To start the task if it is not
+    /// running, use [`Submit::with_signal`](crate::tasks::submit::Submit::with_signal).
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -86,7 +90,7 @@ impl Client {
     ///
     /// [`Error::Step`] if the queue is full, and [`Error::Ended`] if the task has finished; see [`Error`].
     pub async fn send_signal(&self, task: TaskId, name: &str, value: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let (id, value) = (format!("{:032x}", rand::random::<u128>()), encode(value)?);
+        let (id, value) = (random_signal_id(), encode_signal(value)?);
         self.send_signal_raw(task, name, &id, value).await
     }
 
@@ -174,6 +178,19 @@ pub async fn change_step(client: &Client, task: TaskId, name: &str, action: Step
     }
 }
 
-fn encode(signal: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Error> {
+/// Queues a signal in the unfinished task with a key, or starts that task. Returns the task that has the signal.
+#[doc(hidden)]
+pub async fn signal_with_start(client: &Client, request: SignalWithStart) -> Result<Submitted, Error> {
+    StepRefusal::check_value(&request.value).map_err(Error::Step)?;
+    let mut submitted: Vec<Submitted> =
+        client.write(Operation::SignalWithStart(Box::new(request))).await?.try_into()?;
+    submitted.pop().ok_or_else(|| Error::Codec("the cluster's response to the signal contains no task".into()))
+}
+
+pub(crate) fn random_signal_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+pub(crate) fn encode_signal(signal: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Error> {
     serde_json::to_vec(signal).map_err(|error| Error::Codec(format!("cannot convert the signal to JSON: {error}")))
 }

@@ -31,7 +31,7 @@ impl TaskCx {
     /// ```
     ///
     /// A restart makes the work so far final: the effects are committed, and none of the earlier steps is undone later.
-    /// Children that are still running are cancelled. A child task or a task in a job must restart with the same input.
+    /// Children that are still running are cancelled.
     ///
     /// # Errors
     ///

@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::client::until_answered;
 use crate::compat;
 use crate::error::Error;
+use crate::handler::journal::Setback;
 use crate::handler::open_steps::{Phase, Ticket};
 use crate::handler::task::{TaskHandler, unreadable};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -34,8 +35,11 @@ pub(super) struct Turn<'a> {
     pub(super) name: String,
     kind: StepKind,
     ticket: Ticket,
+    is_start: bool,
     /// Set when the code of the step begins.
     pub(super) began_code: OnceLock<()>,
+    /// Set when the step has an outcome that is a setback.
+    setback: OnceLock<Setback>,
 }
 
 tokio::task_local! {
@@ -48,6 +52,15 @@ impl<'a> Turn<'a> {
     ///
     /// A spawned task gets an error and no halt, because the executor cannot drop it. It would wait for ever.
     pub(super) fn open(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
+        Self::enter(cx, name, kind, false)
+    }
+
+    /// Opens a step that returns without its outcome. The time of that is not stored, so no other step returns before.
+    pub(super) fn open_start(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
+        Self::enter(cx, name, kind, true)
+    }
+
+    fn enter(cx: &'a TaskCx, name: String, kind: StepKind, is_start: bool) -> Result<Self, TaskError> {
         if !cx.is_in_handler() {
             let why = format!("the handler itself must await the step {}, and not a spawned task", quoted(&name));
             return Err(TaskError::mistake(why));
@@ -64,32 +77,52 @@ impl<'a> Turn<'a> {
         if let Some(mistake) = journal.lost_race.get() {
             journal.halt(mistake.clone());
         }
-        let ticket = open.enter(&name);
-        Ok(Self { cx, name, kind, ticket, began_code: OnceLock::new() })
+        let ticket = open.enter(&name, is_start);
+        Ok(Self { cx, name, kind, ticket, is_start, began_code: OnceLock::new(), setback: OnceLock::new() })
     }
 
-    /// Does the work of the step, and closes it. After a halt, work that has begun is finished, but does not return.
-    pub(super) async fn run<T>(&self, work: BoxFuture<'_, T>) -> T {
+    /// Does the work of the step, and returns in its turn. After a halt, work that has begun is finished, but does not
+    /// return.
+    pub(super) async fn run<T: Send>(&self, work: BoxFuture<'_, T>) -> T {
         let journal = self.cx.journal();
         self.obey_halt().await;
-        let (mut work, mut is_first) = (pin!(POLLED.scope(self.ticket, work)), true);
+        let mut whole = pin!(async {
+            let returned = POLLED.scope(self.ticket, work).await;
+            self.queue_in(Phase::Returning).await;
+            returned
+        });
         let returned = poll_fn(|context| {
             journal.open().note_poll(self.ticket, context.waker());
-            // Even a stored step lets its siblings begin, so each attempt notices a race between them.
-            if std::mem::take(&mut is_first) {
-                context.waker().wake_by_ref();
-                return Poll::Pending;
-            }
-            work.as_mut().poll(context)
+            whole.as_mut().poll(context)
         })
         .await;
-        self.obey_halt().await;
+        if let Some(setback) = self.setback.get() {
+            journal.note_setback(self.ticket, &self.name, *setback);
+        }
         journal.open().leave(self.ticket);
         returned
     }
 
-    /// Takes the name of the step, and returns its stored record if an earlier attempt has come to it.
+    /// Waits until the driver lets the step go on. Returns only if the attempt has no halt.
+    async fn queue_in(&self, phase: Phase) {
+        self.obey_halt().await;
+        self.cx.journal().open().set_phase(self.ticket, phase);
+        // `run` has stored the waker.
+        poll_fn(|_| if self.phase() == Some(phase) { Poll::Pending } else { Poll::Ready(()) }).await;
+        self.obey_halt().await;
+    }
+
+    /// Takes the name of the step, and returns its stored record if an earlier attempt has come to it. Without
+    /// a stored outcome, it returns only when new work may begin.
     pub(super) async fn reach(&self) -> Option<StepRecord> {
+        let known = self.find().await;
+        if !self.is_start && !known.as_ref().is_some_and(is_finished) {
+            self.queue_in(Phase::Beginning).await;
+        }
+        known
+    }
+
+    async fn find(&self) -> Option<StepRecord> {
         let journal = self.cx.journal();
         if !journal.claim(&self.name) {
             let why = format!("two steps have the name {}; in a loop, add a number to the name", quoted(&self.name));
@@ -149,7 +182,10 @@ impl<'a> Turn<'a> {
     /// Returns the record of the step when it has an outcome.
     pub(super) async fn ended(&self, record: StepRecord) -> StepRecord {
         let record = if is_finished(&record) { record } else { self.park(Phase::Parked).await };
-        self.cx.journal().note_outcome(self.ticket, &record);
+        self.cx.journal().open().note_end(&record);
+        if let Some(setback) = Setback::of(&record) {
+            self.setback.get_or_init(|| setback);
+        }
         record
     }
 
@@ -256,23 +292,31 @@ impl<'a> Turn<'a> {
         if kind == StepKind::Signal { "" } else { &self.name }
     }
 
-    /// Halts a handler that has given up this step. It would continue without the outcome, unlike a later attempt.
+    /// Halts a handler that has given up this step, unless each attempt does so at the same point.
     fn abandon(&self, phase: Phase) {
         let (journal, name) = (self.cx.journal(), quoted(&self.name));
-        if journal.open().is_overtaken(self.ticket) {
+        let (has_lost_race, is_order_stored) = {
+            let open = journal.open();
+            (open.has_lost_race(self.ticket), open.is_order_stored())
+        };
+        if has_lost_race && is_order_stored {
+            return;
+        }
+        if has_lost_race {
             let why = format!(
-                "the step {name} was dropped when another step finished, and the next attempt may see another order; \
-                 use `first` for a race, and `join!` to continue after an error"
+                "the step {name} was dropped when another step finished whose order is not stored, so the next attempt \
+                 may see another order; use `first` for a race, and `join!` to continue after an error"
             );
             let may_have_run = self.kind == StepKind::Run && phase == Phase::Active;
             let mistake = if may_have_run { interrupted(&self.name, why) } else { TaskError::mistake(why) };
             journal.lost_race.get_or_init(|| mistake);
-        } else if phase == Phase::Active {
+        } else if !matches!(phase, Phase::Parked | Phase::Deferred) {
             let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
             journal.halt(TaskError::retry(why));
-        } else {
-            warn_of_other_work(self.cx, &self.name);
+        } else if self.cx.is_cancelled() {
             journal.halt(TaskError::suspended(Suspension::any(journal.open().awaited())));
+        } else {
+            journal.halt(pause_beside_wait(&format!("a timeout around the wait {name} has ended it")));
         }
     }
 }
@@ -293,6 +337,15 @@ impl Drop for Turn<'_> {
 /// Returns a mistake that has cut off the code of a step. A plain pause would run that code again each minute.
 fn interrupted(step: &str, why: String) -> TaskError {
     TaskError::fatal(why).caused_by(Fault::Outcome).at(step)
+}
+
+/// Returns the pause of a handler whose timeout or other work around a wait would be lost with the attempt.
+pub(super) fn pause_beside_wait(event: &str) -> TaskError {
+    let why = format!(
+        "{event}, but only steps outlast an attempt; give the wait its own `timeout`, use `first`, or put the work \
+         into a step"
+    );
+    TaskError::suspended(Suspension::pause("", &why))
 }
 
 /// Warns that a suspension drops what the handler awaits beside its steps.
@@ -335,9 +388,9 @@ async fn load_steps(cx: &TaskCx) -> Result<(), Error> {
         return Ok(());
     }
     loop {
-        match cx.client().steps(cx.task()).await {
+        match cx.journal().read(cx.client(), cx.task()).await {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            answered => return answered.map(|steps| cx.journal().set_stored(steps)),
+            answered => return answered.map(|()| cx.journal().note_loaded()),
         }
     }
 }

@@ -170,7 +170,7 @@ async fn sleep(cx: &TaskCx, name: String, until: When) -> Result<(), TaskError> 
 }
 
 async fn timer(cx: &TaskCx, name: String, until: When) -> Result<Started<'_, ()>, TaskError> {
-    let turn = Turn::open(cx, name, StepKind::Sleep)?;
+    let turn = Turn::open_start(cx, name, StepKind::Sleep)?;
     let record = turn.run(turn.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;
     Ok(Started::timer(cx, record))
 }

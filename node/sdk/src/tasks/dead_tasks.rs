@@ -98,7 +98,7 @@ impl Client {
     ///
     /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] for an invalid option.
     pub async fn replay_tasks_with(&self, tasks: &[TaskId], changes: TaskChanges) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, changes, None).await
+        self.replay_named(tasks, changes, None, Vec::new()).await
     }
 
     /// Like [`Self::replay_tasks`], but changes the resources that the replays request, for example to
@@ -117,19 +117,36 @@ impl Client {
     }
 
     /// Like [`Self::replay_tasks`], but runs the named step and all later steps again, regardless of their stored
-    /// outcomes. The steps keep their idempotency keys. If a task has already been replayed, the existing replay is not
+    /// outcomes. The steps keep their idempotency keys, unless a step was undone. If a task has already been replayed, the existing replay is not
     /// changed.
     ///
     /// # Errors
     ///
-    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task never reached this step, or if its
-    /// steps have been undone.
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task never reached this step.
     pub async fn replay_tasks_from_step(
         &self,
         tasks: &[TaskId],
         step: impl Into<String>,
     ) -> Result<Vec<Submitted>, Error> {
-        self.replay_named(tasks, TaskChanges::new(), Some(step.into())).await
+        self.replay_named(tasks, TaskChanges::new(), Some(step.into()), Vec::new()).await
+    }
+
+    /// Like [`Self::replay_tasks`], but keeps the values of these finished steps.
+    ///
+    /// If a step was undone, a replay runs that step and all later steps again, with new idempotency keys. Name a later
+    /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps have
+    /// the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task has not finished one of the steps, or
+    /// if the step has an undo task.
+    pub async fn replay_tasks_keeping(
+        &self,
+        tasks: &[TaskId],
+        steps: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<Vec<Submitted>, Error> {
+        self.replay_named(tasks, TaskChanges::new(), None, steps.into_iter().map(Into::into).collect()).await
     }
 
     async fn replay_named(
@@ -137,9 +154,11 @@ impl Client {
         tasks: &[TaskId],
         changes: TaskChanges,
         from_step: Option<String>,
+        kept_steps: Vec<String>,
     ) -> Result<Vec<Submitted>, Error> {
         let dead = describe_dead(self, tasks).await?;
-        let replays = replay(self, dead, &Wanted { choice: ReplayChoice::Named, changes, from_step }).await?;
+        let replays =
+            replay(self, dead, &Wanted { choice: ReplayChoice::Named, changes, from_step, kept_steps }).await?;
         let left_out = |task: &TaskId| Error::Codec(format!("the cluster's response contains no replay of {task}"));
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }

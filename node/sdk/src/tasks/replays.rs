@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use protocol::TaskId;
 use protocol::state::bounds::MAX_FORGOTTEN;
-use protocol::state::{Operation, Replay, ReplayChoice, Replayed, Submitted, TaskChanges, TaskDetails, TaskStage};
+use protocol::state::{
+    Operation, Query, Replay, ReplayChoice, Replayed, StepPage, StepQuery, Submitted, TaskChanges, TaskDetails,
+    TaskStage,
+};
 
 use super::submission;
 use crate::client::{Client, ClientInternals as _};
@@ -21,6 +24,8 @@ pub struct Wanted {
     pub changes: TaskChanges,
     /// The first step that runs again, whatever its outcome was.
     pub from_step: Option<String>,
+    /// Finished steps that keep their values, although an earlier step was undone.
+    pub kept_steps: Vec<String>,
 }
 
 /// Describes tasks for a replay. Fails unless each is dead, or a cancelled replay or undo task of a step.
@@ -34,7 +39,7 @@ pub async fn replay(
     mut known: Vec<TaskDetails>,
     wanted: &Wanted,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
-    if !compat::replays::are_known(client).await? {
+    if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }
     // Work waits only for older work, so each task comes after those that it needs.
@@ -51,12 +56,36 @@ pub async fn replay(
     Ok(results)
 }
 
+/// Returns the finished steps that the replays of these tasks would run again although they were not undone, each with
+/// its tasks.
+pub async fn repeated_steps(
+    client: &Client,
+    known: &[TaskDetails],
+    wanted: &Wanted,
+) -> Result<BTreeMap<String, Vec<TaskId>>, Error> {
+    let mut repeated = BTreeMap::<String, Vec<TaskId>>::new();
+    for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
+        let mut query = StepQuery::new(dead.task);
+        query.with_values = false;
+        loop {
+            let page: StepPage = client.read(Query::Steps(query.clone())).await?.try_into()?;
+            let steps =
+                page.steps.iter().filter(|it| it.is_repeated_by_replay && !wanted.kept_steps.contains(&it.name));
+            steps.for_each(|step| repeated.entry(step.name.clone()).or_default().push(dead.task));
+            let Some(last) = page.steps.last().filter(|_| page.has_more) else { break };
+            query.after.clone_from(&last.name);
+        }
+    }
+    Ok(repeated)
+}
+
 fn request(client: &Client, tasks: &[TaskDetails], wanted: &Wanted, span: &SubmitSpan) -> Replay {
     let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
     let mut request = Replay::new(ids, kinds, wanted.choice);
     let hooks = tasks.iter().filter_map(|dead| dead.definition.options.on_failure.as_ref()?.unpack());
     request.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
+    request.kept_steps.clone_from(&wanted.kept_steps);
     (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace).unwrap_or_default();
     (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());
     request

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use protocol::TaskId;
 use protocol::state::bounds::check_tasks;
 use protocol::state::{
-    Delivery, Jitter, Operation, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView, When,
+    Delivery, Jitter, Operation, SignalWithStart, Submitted, TaskDefinition, TaskPlan, TaskSpec, TaskState, TaskView,
+    When,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,6 +19,7 @@ use crate::compat::batches;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
+use crate::steps::{encode_signal, random_signal_id, signal_with_start};
 use crate::tasks::details;
 use crate::tasks::hooks::Hook;
 use crate::tasks::once_keys::KeyUse;
@@ -408,6 +410,60 @@ impl<T> Submit<T> {
     /// [`Error::Codec`] if the input cannot be serialized as JSON.
     pub fn into_hook(self) -> Result<Hook, Error> {
         self.task.map(Hook)
+    }
+
+    /// Sends a [queued signal](Client::send_signal) to the unfinished task with this task's [key](Self::key), and starts
+    /// this task if there is none. Both happen in one atomic request, which other systems call signal-with-start.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
+    /// let digest = client.submit_raw("digest", "7").key("user-7").with_signal("event", "logged in").await?;
+    /// println!("{} has the event", digest.id());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// If the task returns its result before it has received the signal, the cluster starts the next task with the key,
+    /// and moves the signal there. So a task for each customer can end whenever it is idle.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the task has no key, has dependencies or runs at most once, or if the key belongs to a task
+    /// of another type. The errors of [`Client::send_signal`] also apply.
+    pub fn with_signal(
+        self,
+        name: &str,
+        value: &(impl Serialize + ?Sized),
+    ) -> Pin<Box<dyn Future<Output = Result<Handle<T>, Error>> + Send>>
+    where
+        T: 'static,
+    {
+        match encode_signal(value) {
+            Ok(value) => self.with_signal_raw(name, &random_signal_id(), value),
+            Err(error) => Box::pin(async { Err(error) }),
+        }
+    }
+
+    /// Like [`Self::with_signal`], but takes the value as raw bytes, and an id for deduplication, as
+    /// [`Client::send_signal_raw`] does.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::with_signal`].
+    pub fn with_signal_raw(
+        self,
+        name: &str,
+        id: &str,
+        value: impl Into<Bytes>,
+    ) -> Pin<Box<dyn Future<Output = Result<Handle<T>, Error>> + Send>>
+    where
+        T: 'static,
+    {
+        let Self { client, task, decode } = self;
+        let request = task.map(|task| SignalWithStart::new(task, name.into(), id.into(), value.into()));
+        Box::pin(async move {
+            let Submitted { task, fresh } = signal_with_start(&client, request?).await?;
+            Ok(Handle { client, task, is_fresh: fresh, expected: None, decode })
+        })
     }
 
     pub(crate) fn into_definition(self) -> Result<TaskDefinition, Error> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::dead_tasks;
-use api::types::{DroppedTasks, LeftOutTask, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
+use api::types::{DroppedTasks, LeftOutTask, RepeatedStep, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
@@ -37,7 +37,13 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     } else {
         state.answer(replays::describe_dead(&client, &tasks)).await?
     };
-    let wanted = Wanted { choice, changes, from_step: wanted.from_step };
+    let is_preview = wanted.preview;
+    let wanted = Wanted { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
+    if is_preview {
+        let repeated = state.answer(replays::repeated_steps(&client, &dead, &wanted)).await?;
+        let repeated_steps = repeated.into_iter().map(|(name, tasks)| RepeatedStep::new(name, &tasks)).collect();
+        return Ok(ReplayedTasks { next, repeated_steps, ..ReplayedTasks::default() });
+    }
     let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
     let results = state.answer(replays::replay(&client, dead, &wanted)).await?;
     let mut answer = ReplayedTasks::default();
@@ -60,6 +66,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
             }
             Replayed::Needs(need) => answer.left_out.push(left_out(need)),
             Replayed::Child(parent) => answer.left_out.push(LeftOutTask { is_child: true, ..left_out(parent) }),
+            Replayed::Rival(rival) => answer.left_out.push(LeftOutTask { is_rival: true, ..left_out(rival) }),
             Replayed::Closing => answer.left_out.push(LeftOutTask { is_closing: true, ..left_out(task) }),
             _ => answer.left_out.push(left_out(task)),
         }
@@ -83,6 +90,8 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
         ("resources", !wanted.resources.is_empty()),
         ("changes", wanted.changes.is_some()),
         ("from_step", wanted.from_step.is_some()),
+        ("keep_steps", !wanted.keep_steps.is_empty()),
+        ("preview", wanted.preview),
     ];
     if let Some((field, _)) = fields.into_iter().find(|(_, is_given)| *is_given) {
         return Err(Diagnostic::new(Code::Usage, format!("`{field}` is only for a replay; it does not choose tasks")));

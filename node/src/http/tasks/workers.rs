@@ -415,6 +415,7 @@ fn polled(attempt: Outside) -> PolledTask {
         has_steps: cx.has_steps(),
         is_child: cx.is_child(),
         undoes_step: cx.undoes_step(),
+        undoes: cx.undone_step().map(Into::into),
         step_key: cx.step_key().to_owned(),
         restarts: Some(cx.restarts()).filter(|&restarts| restarts > 0),
         at_most_once: delivery == Delivery::AtMostOnce,

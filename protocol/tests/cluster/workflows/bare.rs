@@ -10,8 +10,8 @@ use bytes::Bytes;
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, HeldQuery, JobTask, MasterCommand, NewChildren, Operation,
     Outcome, Purge, Query, RefusalCode, Refused, ReleaseCause, Remedy, Replay, ReplayChoice, Replayed,
-    ScheduleDefinition, ScheduleOperation, Stalls, State, StepAction, StepOutcome, StepRecord, Suspension, TaskFilter,
-    Timing, When,
+    ScheduleDefinition, ScheduleOperation, SignalWithStart, Stalls, State, StepAction, StepOutcome, StepRecord,
+    Suspension, TaskFilter, Timing, UndeliveredSignals, When,
 };
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Seq, SessionId, TaskId, UnixTime};
 
@@ -60,6 +60,18 @@ impl Player for BareWorkflows {
             "effects" => {
                 let counted: Counted = content(self.state.query(&Query::Counter(COUNTER.into())));
                 self.told.push(counted.value.to_string());
+            }
+            "order" => {
+                let mut steps = records(&self.state, task_in(&words));
+                steps.retain(|step| step.end_order > 0);
+                steps.sort_by_key(|step| step.end_order);
+                self.told.push(format!("[{}]", Vec::from_iter(steps.into_iter().map(|step| step.name)).join(", ")));
+            }
+            "undelivered" => {
+                let kinds: Vec<UndeliveredSignals> =
+                    content(self.state.query(&Query::UndeliveredSignals { prefix: String::new() }));
+                let kinds = kinds.iter().map(|it| format!("{} with {} in {}", it.tasks, it.signal, it.example));
+                self.told.push(format!("[{}]", Vec::from_iter(kinds).join(", ")));
             }
             "problems" => {
                 let stalls: Stalls = content(self.state.query(&Query::Stalls { prefix: String::new() }));
@@ -162,11 +174,17 @@ impl BareWorkflows {
                 Operation::Purge(Purge { filter, after: TaskId(0), before: None, reason: String::new() })
             }
             "drop" => Operation::ForgetTasks(vec![task_in(words)]),
-            "ask-replay" => Operation::Replay(Box::new(Replay::new(
-                vec![task_in(words)],
-                [KIND.to_owned()].into(),
-                ReplayChoice::Named,
-            ))),
+            "ask-replay" => {
+                let mut request = Replay::new(vec![task_in(words)], [KIND.to_owned()].into(), ReplayChoice::Named);
+                request.kept_steps.extend(words.named.get("keep").map(|name| (*name).to_owned()));
+                Operation::Replay(Box::new(request))
+            }
+            "send-or-start" => {
+                let (mut task, value) = (workflow("root"), words.plain[3].to_owned());
+                task.spec.once_key = Some(words.plain[1].to_owned());
+                let request = SignalWithStart::new(task, words.plain[2].to_owned(), value.clone(), value.into());
+                Operation::SignalWithStart(Box::new(request))
+            }
             "replay" => {
                 let dead = definition(&self.state, task_in(words)).expect("the task has a record");
                 let mut replay = dead.into_replay(task_in(words));
@@ -184,6 +202,7 @@ impl BareWorkflows {
         match words.plain[0] {
             "undo" => StepAction::Undo { fence, by: Box::new(undo) },
             "store" => store(fence, words.plain[3].to_owned()),
+            "patch" => StepAction::Patch { fence, value: "true".into() },
             "error" => store_error(fence),
             "sleep" => StepAction::Sleep { fence, until: When::In(time(words.plain[3])) },
             "await" => StepAction::AwaitSignal { fence, until: When::In(time(words.plain[3])) },
@@ -296,11 +315,11 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
             RefusalCode::SIGNAL_LATE => "the wait has timed out".into(),
             RefusalCode::NOT_PAUSED => "it is not paused".into(),
             RefusalCode::UNFIT_REMEDY => "the remedy does not fit the step".into(),
-            RefusalCode::MEMBER_INPUT => "a member keeps its input".into(),
             RefusalCode::NOT_DEAD => "it is not dead".into(),
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
             RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
-            RefusalCode::REPLAYED_UNDONE => "its steps are undone".into(),
+            RefusalCode::REPLAYED_UNKEPT => "it cannot keep that step".into(),
+            RefusalCode::REPLAYED_RIVAL => "another task has its key".into(),
             other => format!("code {other}"),
         },
         Answer::Refused(why) => why.to_string(),
@@ -323,6 +342,7 @@ fn step_in_words(step: &StepRecord) -> String {
     let mut facts = vec![format!("{} {state}", step.name)];
     facts.extend(step.winner.as_ref().map(|winner| format!("won by {winner}")));
     facts.extend(step.taken_by.as_ref().map(|wait| format!("taken by {wait}")));
+    facts.extend(step.is_repeated_by_replay.then(|| "a replay repeats it".to_owned()));
     facts.extend((step.tries > 0).then(|| format!("try {} has failed", step.tries)));
     facts.join(", ")
 }
@@ -333,6 +353,9 @@ fn change_in_words(change: &ClusterChange, state: &State) -> Option<String> {
             Some((task, name)) => format!("{id} undoes {name} of {task}"),
             None => format!("{id} is submitted"),
         },
+        ClusterChange::Assigned(task) if task.options.is_child() && !task.spec.payload.is_empty() => {
+            format!("attempt {} with input {}", task.attempts, String::from_utf8_lossy(&task.spec.payload))
+        }
         ClusterChange::Assigned(task) => format!("attempt {}", task.attempts),
         ClusterChange::HeldBack(id) => format!("{id} is held back"),
         ClusterChange::Due(id) => format!("{id} is ready"),

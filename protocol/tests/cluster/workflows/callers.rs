@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::TaskId;
 use protocol::client::Work;
 use protocol::state::bounds::MIN_KEEP;
-use protocol::state::{Operation, Remedy, Replay, ReplayChoice, StepAction, TaskStage, When};
+use protocol::state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
 use protocol::version::Version;
 
 use super::laws::records;
@@ -18,12 +18,13 @@ impl World {
     /// Draws the next call of a process, unless many are pending.
     pub(super) fn draw_workflow_call(&mut self, at: usize) {
         let pending = self.workflows.requests.values().filter(|it| it.at == at && it.fence.is_none()).count();
-        if !self.is_stormy() || self.check.oracle.version() < Version::V9 || pending >= CALLS_MAX {
+        if !self.is_stormy() || self.check.oracle.version() < Version::V10 || pending >= CALLS_MAX {
             return;
         }
         let has_room = self.laws().open.len() < OPEN_MAX;
         let operation = match self.dice.between(0, 129) {
-            0..35 if has_room => Some(self.draw_root()),
+            0..30 if has_room => Some(self.draw_root()),
+            30..35 | 120..130 if has_room => Some(self.draw_signal_with_start()),
             35..55 if has_room => self.draw_replay(),
             55..63 => self.draw_open_task().map(|task| Operation::Cancel { task, reason: "no use".into() }),
             63..66 => Some(set_limit(self.dice.pick(&[1, 2]))),
@@ -46,6 +47,13 @@ impl World {
         Operation::submit(vec![task])
     }
 
+    fn draw_signal_with_start(&mut self) -> Operation {
+        let mut task = draw_workflow(0, &mut self.dice);
+        task.spec.once_key = Some(format!("user-{}", self.dice.between(1, 2)));
+        let (name, id) = (self.dice.pick(&SIGNALS).to_owned(), self.dice.between(1, 20).to_string());
+        Operation::SignalWithStart(Box::new(SignalWithStart::new(task, name, id.clone(), id.into())))
+    }
+
     /// Draws either form of the replay of a workflow without a result. That of a child must be refused.
     fn draw_replay(&mut self) -> Option<Operation> {
         let state = &self.check.oracle.state;
@@ -63,6 +71,8 @@ impl World {
         let choice = self.dice.pick(&[ReplayChoice::Named, ReplayChoice::Found]);
         let mut request = Replay::new(vec![id], [KIND.to_owned()].into(), choice);
         (request.from_step, request.changes.keep) = (replay.options.from_step, Some(MIN_KEEP));
+        request.kept_steps = records(&self.check.oracle.state, id).into_iter().map(|step| step.name).collect();
+        request.kept_steps.retain(|_| self.dice.happens(200));
         Some(Operation::Replay(Box::new(request)))
     }
 

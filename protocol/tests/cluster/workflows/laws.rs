@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W22). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W24). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use protocol::state::{
     Answer, ClusterChange, Command, Counted, Delivery, JobQuery, JobRef, LimitView, Operation, Query, Refused, Remedy,
-    State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
+    SignalWithStart, State, StepAction, StepOutcome, StepPage, StepQuery, StepRecord, TaskDetails, TaskPart, TaskStage,
 };
 use protocol::version::Version;
 use protocol::{ClusterTime, Fence, TaskId};
@@ -76,6 +76,9 @@ impl Laws {
                 self.follow_children((*task, name), action, answer, changes)?;
                 self.children_have_their_keys((*task, name), changes, state)?;
             }
+            Command::Client { operation: Operation::SignalWithStart(request), .. } => {
+                self.follow_signal_with_start(request, answer, state)?;
+            }
             Command::Expire { before } => {
                 self.end_waits(state.time().min(*before), state);
                 self.orphans_have_ended(&orphans)?;
@@ -87,7 +90,11 @@ impl Laws {
         }
         self.join(state.time());
         self.end_races(state);
+        self.keys_have_one_task()?;
         self.open.iter().try_for_each(|id| self.compare(*id, state))?;
+        for id in &self.open {
+            self.tasks.get_mut(id).expect("an open task is known").follow_ends(&records(state, *id))?;
+        }
         self.open = self.open.iter().copied().filter(|id| !self.is_over(*id)).collect();
         self.sleepers_hold_no_permits(state)?;
         let found = content::<Counted>(state.query(&Query::Counter(COUNTER.into()))).value;
@@ -188,7 +195,10 @@ impl Laws {
             return Ok(false);
         }
         let dead = options.replay_of.filter(|dead| state.task_stage(*dead).is_some());
-        let task = dead.map_or_else(|| Ok(Task::default()), |dead| self.replay(dead, command))?;
+        let mut task = match dead {
+            Some(dead) => self.replay(dead, command, state)?,
+            None => self.start(id, command, state),
+        };
         let resumes = options.resumes.as_ref().map(|first| first.task);
         let is_keyed = options.replay_of.is_none() && found.spec.once_key.is_some();
         require(is_keyed || resumes == task.resumes, || {
@@ -212,7 +222,9 @@ impl Laws {
         let (input, limits) = (found.spec.payload.clone(), found.plan.limits.clone());
         let viewed = Vec::<Option<TaskDetails>>::try_from(state.query(&Query::Details(vec![id], TaskPart::View)));
         let deadline = viewed.ok().and_then(|mut all| all.pop()??.plan?.deadline);
-        self.tasks.insert(id, Task { parent, key, resumes, schedule, input, limits, deadline, ..task });
+        (task.parent, task.key, task.resumes, task.schedule) = (parent, key, resumes, schedule);
+        (task.input, task.limits, task.deadline) = (input, limits, deadline);
+        self.tasks.insert(id, task);
         self.open.insert(id);
         if let Some(dead) = dead {
             require(!self.is_replayed(dead), || format!("D45 {id} replays {dead} once more"))?;
@@ -222,17 +234,60 @@ impl Laws {
         Ok(true)
     }
 
-    fn replay(&mut self, dead: TaskId, command: &Command) -> Result<Task, String> {
+    fn replay(&mut self, dead: TaskId, command: &Command, state: &State) -> Result<Task, String> {
         let task = self.tasks.get_mut(&dead).expect("only workflows are replayed");
         require(task.parent.is_none(), || format!("W9 the child {dead} was replayed"))?;
-        let from_step = match command {
+        let (from_step, kept) = match command {
             Command::Client { operation: Operation::SubmitWith { options, .. }, .. } => {
-                options.values().find_map(|options| options.unpack().from_step)
+                (options.values().find_map(|options| options.unpack().from_step), Vec::new())
             }
-            Command::Client { operation: Operation::Replay(replay), .. } => replay.from_step.clone(),
+            Command::Client { operation: Operation::Replay(it), .. } => (it.from_step.clone(), it.kept_steps.clone()),
+            _ => (None, Vec::new()),
+        };
+        Ok(task.replay(dead, &records(state, dead), from_step.as_deref(), &kept))
+    }
+
+    /// Returns a new task that replays none. If signals have started it, it follows the last task of their key.
+    fn start(&mut self, id: TaskId, command: &Command, state: &State) -> Task {
+        let origin = details(state, id).and_then(|it| it.definition.options.origin).filter(|first| first.task == id);
+        let Some(key) = origin.and_then(|first| first.once_key) else { return Task::default() };
+        let mut recorded = self.tasks.iter_mut().rev().filter(|(id, _)| state.task_stage(**id).is_some());
+        let last = recorded.find(|(_, task)| task.entity.as_ref() == Some(&key));
+        let previous = last.filter(|(id, _)| details(state, **id).is_some_and(|it| it.replay.is_none()));
+        let first = match command {
+            Command::Client { operation: Operation::SignalWithStart(request), .. } => Some(&**request),
             _ => None,
         };
-        Ok(task.replay(dead, from_step.as_deref()))
+        Task::started(key, previous.map(|(_, task)| task), first, state.time())
+    }
+
+    /// Checks that the task in the answer has the key and the signal (W24).
+    fn follow_signal_with_start(&mut self, request: &SignalWithStart, answer: &Answer, state: &State) -> Verdict {
+        let Answer::Submitted(submitted) = answer else { return Ok(()) };
+        let (id, SignalWithStart { name, id: signal, value, .. }) = (submitted[0].task, request);
+        let task = self.tasks.get_mut(&id).expect("the answer names a workflow");
+        let send = StepAction::Send { id: signal.clone(), value: value.clone() };
+        let is_right = task.entity == request.task.spec.once_key && task.execute(name, &send, state.time()).is_some();
+        require(is_right, || format!("W24 {request:?} got {answer:?}"))
+    }
+
+    /// Checks that a key has at most one unfinished task, and that the end of a task leaves no signal behind (W24).
+    fn keys_have_one_task(&self) -> Verdict {
+        let mut keys = BTreeSet::new();
+        for (id, task) in self.open.iter().map(|id| (id, &self.tasks[id])) {
+            let is_alone = task.end.is_some() || task.entity.as_ref().is_none_or(|key| keys.insert(key));
+            require(is_alone, || format!("W24 {id} is the second task of its key"))?;
+            require(!task.strands_signals(), || format!("W24 {id} has ended with {:?}", task.sent))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the task whose queue gets a signal for this one: its last successor, unless it is a repetition (W18).
+    fn receiver(&self, id: TaskId, name: &str, action: &StepAction, state: &State) -> TaskId {
+        let StepAction::Send { id: signal, .. } = action else { return id };
+        let last = std::iter::successors(Some(id), |id| details(state, *id)?.replay).last();
+        let is_new = self.tasks.get(&id).is_some_and(|task| !task.knows(name, signal));
+        last.filter(|last| is_new && state.task_stage(*last).is_some()).unwrap_or(id)
     }
 
     /// Checks that an undo task is the next one of its task, and runs alone in its tree (W7, W8).
@@ -260,6 +315,7 @@ impl Laws {
         if !is_executed(answer) {
             return Ok(());
         }
+        let id = self.receiver(id, name, action, state);
         let task = self.tasks.get_mut(&id).filter(|_| state.task_stage(id).is_some());
         let effects = task.and_then(|task| task.execute(name, action, state.time()));
         self.effects += effects.unwrap_or(0);

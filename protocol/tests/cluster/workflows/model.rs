@@ -1,6 +1,8 @@
 //! A simple second implementation of the steps of one task. It uses only the commands of the log.
 
 mod races;
+mod replays;
+mod starters;
 mod suspensions;
 
 use std::collections::BTreeMap;
@@ -56,6 +58,12 @@ pub struct Task {
     pub limits: TaskLimits,
     /// The source of the keys of its steps, if it is a child or if its line has a once key.
     pub key: Option<String>,
+    /// The key for which a signal has started it or its original.
+    pub entity: Option<String>,
+    /// The number of arrived and taken signals at its start.
+    events_at_start: usize,
+    /// The [`StepRecord::end_order`] of its steps after the last command.
+    ends: BTreeMap<String, u32>,
 }
 
 /// One step.
@@ -91,6 +99,7 @@ pub struct Step {
 impl Task {
     /// Executes an operation. Returns the number of the effects that it applies, or `None` if it is refused.
     pub fn execute(&mut self, name: &str, action: &StepAction, now: ClusterTime) -> Option<usize> {
+        let signals = self.count_signals();
         match action {
             StepAction::Undo { fence, .. } => {
                 let step = self.reach(name, *fence, StepKind::Run)?;
@@ -118,8 +127,39 @@ impl Task {
             StepAction::Blame { fence } => self.blame(name, *fence)?,
             other => panic!("no simulated client sends {other:?}"),
         }
+        let is_new_signal =
+            matches!(action, StepAction::Send { .. } | StepAction::Signal(_)) && self.count_signals() > signals;
+        if is_new_signal && self.awaits.iter().any(|name| !self.steps[name].of.is_empty()) {
+            self.awaits.clear();
+        }
         self.decide_all(now);
         Some(0)
+    }
+
+    /// Checks that each step that has ended keeps its number, and that new numbers exceed all others (W23).
+    pub fn follow_ends(&mut self, records: &[StepRecord]) -> Result<(), String> {
+        let numbered = records.iter().filter(|record| record.end_order > 0);
+        let ends: BTreeMap<String, u32> = numbered.map(|record| (record.name.clone(), record.end_order)).collect();
+        let last = self.ends.iter().filter(|(name, _)| ends.contains_key(*name)).map(|(_, order)| *order).max();
+        let is_right = |record: &StepRecord| {
+            let is_unique = ends.values().filter(|order| **order == record.end_order).count() == 1;
+            let is_in_order =
+                self.ends.get(&record.name).map_or(Some(record.end_order) > last, |it| *it == record.end_order);
+            if record.began.is_some() && record.outcome.is_some() {
+                is_unique && is_in_order
+            } else {
+                record.end_order == 0
+            }
+        };
+        if let Some(wrong) = records.iter().find(|record| !is_right(record)) {
+            return Err(format!("W23 {wrong:?} has ended after {:?}", self.ends));
+        }
+        self.ends = ends;
+        Ok(())
+    }
+
+    fn count_signals(&self) -> usize {
+        self.sent.len() + self.steps.values().filter(|step| step.has_signal()).count()
     }
 
     /// Follows the command after which the task is pending again.
@@ -144,30 +184,6 @@ impl Task {
         if stage == TaskStage::Done {
             self.undos.clear();
         }
-    }
-
-    /// Returns the replay of this task, which has this id. The children pass to the replay.
-    pub fn replay(&mut self, id: TaskId, from_step: Option<&str>) -> Self {
-        if matches!(self.end, None | Some(TaskStage::Done)) || self.steps.values().any(|step| step.has_undo) {
-            return Self::default();
-        }
-        let begun: Vec<&String> = self.path.iter().filter(|name| self.steps[*name].has_begun).collect();
-        let repeated: Vec<_> = begun.iter().copied().skip_while(|name| Some(name.as_str()) != from_step).collect();
-        let mut replay = Self { resumes: self.resumes.or(Some(id)), ..Self::default() };
-        (replay.sent, replay.restarts) = (self.sent.clone(), self.restarts);
-        repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[*name]));
-        let has_taker = |wait: &String| !repeated.contains(&wait);
-        for name in self.path.iter().filter(|name| !repeated.contains(name)) {
-            let step = self.steps.get_mut(name).expect("the path names steps");
-            let is_decision = (step.is_taken_over || begun.last() != Some(&name)) && !self.blamed.contains(name);
-            if step.is_kept(is_decision) && step.taken_by.as_ref().is_none_or(has_taker) {
-                replay.path.push(name.clone());
-                let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
-                let (number, is_taken_over) = (replay.path.len() as u32, step.has_begun);
-                replay.steps.insert(name.clone(), Step { number, total, children, is_taken_over, ..step.clone() });
-            }
-        }
-        replay
     }
 
     /// Returns true if it has ended, and no attempt of it may run.
@@ -279,6 +295,8 @@ impl Task {
                 step.elapse(now);
             }
             self.failures = 0;
+        } else if step.outcome.is_none() && !step.is_due(now) && !step.of.is_empty() && !of.is_empty() {
+            step.of = of.to_vec();
         }
         Some(())
     }
@@ -388,17 +406,6 @@ impl Step {
             (StepKind::Signal, Some(StepOutcome::Value(_))) => "W5",
             (StepKind::Children, _) => "W6",
             _ => "W3",
-        }
-    }
-
-    fn is_kept(&self, is_decision: bool) -> bool {
-        match self.outcome {
-            None => false,
-            Some(StepOutcome::Value(_)) => true,
-            Some(StepOutcome::Joined { failed }) => {
-                self.total.is_some() && (failed == 0 || (is_decision && !self.is_cut_short))
-            }
-            Some(_) => self.kind == StepKind::Sleep || is_decision,
         }
     }
 }

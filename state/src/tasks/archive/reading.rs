@@ -205,9 +205,9 @@ impl Tasks {
         let holder = |key: &str| self.records.once_keys().get(key).copied();
         let (one, several): (_, &[TaskId]) = match query {
             Query::Task(task) | Query::Await(task) | Query::Runners(task) => (Some(*task), &[]),
-            Query::Steps(query) => (Some(query.task), &[]),
+            Query::Steps(query) | Query::NewSteps(query, _) => (Some(query.task), &[]),
             Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
-            Query::TaskWithKey(key) => (holder(key), &[]),
+            Query::TaskWithKey(key) => (holder(key).or_else(|| self.newest_with_key(key)), &[]),
             Query::NewestWithKey(key) => {
                 (holder(key).filter(|task| self.is_archived(*task)).or_else(|| self.newest_with_key(key)), &[])
             }

@@ -152,7 +152,9 @@ impl Tasks {
             (**found == *key).then_some(task)
         };
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
-        self.lineages.on_from(*holder.or_else(aliased)?).last()
+        // A task that a signal has started may be younger than the holder, and is not its successor (W24).
+        let alias = aliased().filter(|_| holder.is_none() || self.version >= Version::V10);
+        holder.into_iter().chain(alias).filter_map(|task| self.lineages.on_from(*task).last()).max()
     }
 }
 

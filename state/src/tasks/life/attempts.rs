@@ -98,7 +98,7 @@ impl Tasks {
         record.note(since, number, HistoryEvent::Assigned(node));
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
-        let assigned = self.records[&attempt.task].record().for_master(&self.runners);
+        let assigned = self.with_round_input(self.records[&attempt.task].record().for_master(&self.runners));
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
         Ok(())
     }
@@ -391,6 +391,9 @@ impl Tasks {
         self.retire_keys(id, step.time);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
+        if has_result {
+            self.pass_on_signals(id, step);
+        }
         if is_dead {
             self.yield_to_resubmission(id);
             self.report_death(id, step);

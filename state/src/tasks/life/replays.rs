@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::require;
-use crate::bounds::{MAX_FORGOTTEN, MAX_PAGE_BYTES, NEED_BYTES, check_size};
+use crate::bounds::{MAX_FORGOTTEN, MAX_PAGE_BYTES, MAX_TASK_STEPS, NEED_BYTES, check_size};
 use crate::numbered::{Numbered as _, numbered};
 use crate::tasks::Tasks;
 use crate::tasks::definition::owners::Owner;
@@ -40,6 +40,8 @@ numbered! {
         6, V9 => pub trace_state: Option<String>,
         /// The beginning of all names that the client may use. A needed task of another kind counts as expired.
         7, V9 => pub prefix: String,
+        /// Finished steps that keep their values, although the replay would run them again.
+        8, V10 => pub kept_steps: Vec<String>,
     }
 }
 
@@ -69,6 +71,8 @@ pub enum Replayed {
     Closing,
     /// The task that replays it, and a needed task without whose result that one runs.
     Without(Submitted, TaskId),
+    /// It was left out, because this task has its key and has not finished. Since cluster version 10.
+    Rival(TaskId),
 }
 
 impl Replayed {
@@ -97,6 +101,7 @@ impl Tasks {
         request.check_known()?;
         request.changes.check()?;
         check_size(request.tasks.len(), MAX_FORGOTTEN)?;
+        check_size(request.kept_steps.len(), MAX_TASK_STEPS as usize)?;
         let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
         tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
         let (mut room, mut share) = (allowance.quota.left(allowance.taken), allowance.share);
@@ -134,6 +139,7 @@ impl Tasks {
         require(self.stays_within(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
         if request.choice == ReplayChoice::Named {
             self.check_independent(dead)?;
+            request.kept_steps.iter().try_for_each(|name| self.check_kept_step(dead, name))?;
         }
         request.from_step.as_ref().map_or(Ok(()), |name| self.check_first_step(dead, name))
     }
@@ -165,12 +171,16 @@ impl Tasks {
         if self.workflows.is_closing(dead) {
             return Err(Replayed::Closing);
         }
+        if let Some(rival) = self.rival_of(dead) {
+            return Err(Replayed::Rival(rival));
+        }
         let mut task = self.repetition_of(dead, Owner::Work, &request.changes).into_replay(dead);
         let (after, lacks) = self.awaited_again(unmet, request)?;
         (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
         let (from_step, trace, trace_state) =
             (request.from_step.clone(), request.trace.clone(), request.trace_state.clone());
-        task.options = Options { from_step, trace, trace_state, parent: request.parent, ..task.options };
+        let kept_steps = request.kept_steps.clone();
+        task.options = Options { from_step, kept_steps, trace, trace_state, parent: request.parent, ..task.options };
         Ok((task, lacks))
     }
 

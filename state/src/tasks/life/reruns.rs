@@ -63,10 +63,13 @@ impl Tasks {
         require(!replayed.iter().any(|&(_, dead)| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
     }
 
-    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing.
+    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing. Also
+    /// refuses a replay beside a task that signals have started for the same key (W24).
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
         let parent = self.jobs.parent_of(dead);
         require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
+        let rival = self.rival_of(dead);
+        require(rival.is_none(), RefusalCode::REPLAYED_RIVAL, rival.unwrap_or_default().0)?;
         require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
     }
 
@@ -143,7 +146,7 @@ impl Tasks {
         replayed_task(kind, Some(key)).filter(|dead| self.is_of_kind(*dead, kind))
     }
 
-    pub(super) fn is_of_kind(&self, task: TaskId, kind: &str) -> bool {
+    pub(in crate::tasks) fn is_of_kind(&self, task: TaskId, kind: &str) -> bool {
         self.records.get(&task).is_some_and(|stored| stored.record().spec().kind == kind)
     }
 

@@ -64,6 +64,19 @@ impl Tasks {
         Ok(submitted)
     }
 
+    /// Refuses a task that [`Self::submit_one`] would refuse. It replays no other.
+    pub(in crate::tasks) fn check_one(
+        &self,
+        TaskDefinition { spec, plan, options }: TaskDefinition,
+        pauses: &Pauses,
+        room: u64,
+        share: Share,
+    ) -> Result<(), Refused> {
+        let (tasks, plans, options) = (&[spec], &BTreeMap::from([(0, plan)]), &BTreeMap::from([(0, options.into())]));
+        pauses.check_submission(tasks, self)?;
+        self.check_submission(Submission { tasks, plans, options }, &[], room, share)
+    }
+
     /// Refuses tasks that are invalid or do not fit. `replayed` has the places of the replays, with their dead tasks.
     fn check_submission(
         &self,
@@ -114,6 +127,7 @@ impl Tasks {
             .get(key)
             .copied()
             .or_else(|| self.lineages.successor(self.named_by_replay(&spec.kind, key)?))
+            .or_else(|| self.started_with_key(key))
     }
 
     /// Records a task that has passed its checks, unless its once key is taken.
@@ -168,7 +182,7 @@ impl Tasks {
     }
 
     /// Adds the record, the plan and the limits of a task with the next id.
-    pub(super) fn create(
+    pub(in crate::tasks) fn create(
         &mut self,
         spec: &TaskSpec,
         plan: Option<&TaskPlan>,

@@ -157,6 +157,7 @@ impl Tasks {
                 restarts: 0,
                 is_patient: false,
                 is_begun_run: false,
+                undone_step: None,
                 ..definition.options
             };
             definition.options.granted_gpus.clear();

@@ -34,6 +34,7 @@ impl Tasks {
             .values()
             .flatten()
             .filter_map(|id| Some(self.records.get(id)?.record().for_master(&self.runners)))
+            .map(|task| self.with_round_input(task))
             .collect()
     }
 

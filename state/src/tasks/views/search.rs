@@ -169,9 +169,12 @@ impl Tasks {
         filter.search_if(self.visited(filter, bounds), is_meant, range, limit)
     }
 
-    /// Returns the task with this once key. A key that has outlived its record finds none.
+    /// Returns the task with this once key, or the last one that a signal has started for it. A key that has outlived its
+    /// record finds none.
     pub(crate) fn find_by_key(&self, key: &str) -> Answer {
-        let found = self.records.once_keys().get(key).and_then(|&id| Some((id, self.records.get(&id)?)));
+        let holder = || self.records.once_keys().get(key).copied();
+        let id = self.started_with_key(key).or_else(holder).or_else(|| self.last_started(key));
+        let found = id.and_then(|id| Some((id, self.records.get(&id)?)));
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 

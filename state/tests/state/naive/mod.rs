@@ -250,6 +250,7 @@ impl Naive {
             | Operation::Actors(_)
             | Operation::RemoveEnded(_)
             | Operation::RemoveArchived(_)
+            | Operation::SignalWithStart(_)
             | Operation::Tree(_) => {
                 panic!("these have tests of their own")
             }

@@ -93,6 +93,9 @@ pub struct PolledTask {
     /// True if the task is the undo task of a step, or the replay of such an undo task.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub undoes_step: bool,
+    /// The step that the task undoes, if it was submitted in cluster version 10 or later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<crate::types::UndoneStep>,
     /// The prefix of the idempotency keys of the task's steps. The key of a step is `STEP_KEY/NAME`. In the name, first
     /// replace each `%` with `%25`, and then each `/` with `%2F`. For example, the step `a/b` has the key
     /// `STEP_KEY/a%2Fb`. A replay that inherits the steps keeps the prefix.

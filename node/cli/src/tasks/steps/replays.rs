@@ -1,10 +1,87 @@
 //! The steps of which the operator of `tenure task replay` must know.
 
+use std::collections::BTreeMap;
+use std::io::{IsTerminal as _, stderr, stdin};
+
 use api::client::Cluster;
-use api::types::{ReplayedTask, Step, StepKind, StepState};
+use api::diagnostic::{Code, Diagnostic};
+use api::tasks::dead_tasks;
+use api::text::counted;
+use api::types::{RepeatedStep, ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
 
 use super::timeline;
 use crate::shell::output::Output;
+
+/// Names the finished steps that these requests would run again although they were not undone. In a terminal, fails
+/// unless the operator agrees.
+pub(crate) async fn announce(
+    cluster: &Cluster,
+    requests: &[WantedDeadTasks],
+    output: &Output,
+) -> Result<(), Diagnostic> {
+    for request in requests {
+        check_kept_steps(cluster, request).await?;
+    }
+    let repeated = repeated_steps(cluster, requests).await;
+    for (name, tasks) in repeated.iter().take(NAMED_STEPS_MAX) {
+        let (name, first) = (name.escape_debug(), tasks.first().map_or("", String::as_str));
+        let others = if tasks.len() > 1 {
+            format!(" and {}", counted(tasks.len() as u64 - 1, "other task"))
+        } else {
+            String::new()
+        };
+        output.warning(&format!(
+            "the step `{name}` of {first}{others} has finished and was not undone, but the replay repeats it: code runs \
+             again with a new idempotency key, and a signal must be sent again; to keep its value instead, use --keep-step"
+        ));
+    }
+    if let Some(more @ 1..) = repeated.len().checked_sub(NAMED_STEPS_MAX) {
+        output.warning(&format!("the same applies to {}", counted(more as u64, "further step")));
+    }
+    if repeated.is_empty() || !stdin().is_terminal() || !stderr().is_terminal() || agrees().await {
+        return Ok(());
+    }
+    Err(Diagnostic::new(Code::Usage, "no task was replayed").hint("name the steps to keep with --keep-step STEP"))
+}
+
+/// Names a step that the replay of a single task cannot keep, before the operator is asked about other steps.
+async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Result<(), Diagnostic> {
+    let ([task], [_, ..]) = (&request.tasks[..], &request.keep_steps[..]) else { return Ok(()) };
+    let Ok(steps) = timeline::read_without_values(cluster, task).await else { return Ok(()) };
+    for name in &request.keep_steps {
+        let why = match steps.iter().find(|step| step.name == *name) {
+            None => "has no such step",
+            Some(step) if step.has_undo => "has undone that step",
+            Some(_) => continue,
+        };
+        let why = format!("the replay cannot keep `{}`, because {task} {why}", name.escape_debug());
+        return Err(Diagnostic::new(Code::Invalid, why).hint(format!("`tenure task steps {task}` lists its steps")));
+    }
+    Ok(())
+}
+
+/// Returns the tasks by their repeated steps. A node before release 0.10.0 has no preview, and the replay itself reports
+/// all other errors.
+async fn repeated_steps(cluster: &Cluster, requests: &[WantedDeadTasks]) -> BTreeMap<String, Vec<String>> {
+    let mut repeated = BTreeMap::<String, Vec<String>>::new();
+    for request in requests {
+        let mut request = WantedDeadTasks { preview: true, ..request.clone() };
+        while let Ok(part) = cluster.call(dead_tasks::REPLAY, (), &request).await {
+            for RepeatedStep { name, tasks, .. } in part.repeated_steps {
+                repeated.entry(name).or_default().extend(tasks);
+            }
+            let Some(next) = part.next else { break };
+            request.after = Some(next);
+        }
+    }
+    repeated
+}
+
+async fn agrees() -> bool {
+    eprint!("Run these steps again? [y/N] ");
+    let line = tokio::task::spawn_blocking(|| stdin().lines().next()?.ok()).await;
+    line.ok().flatten().is_some_and(|line| matches!(line.trim().to_lowercase().as_str(), "y" | "yes"))
+}
 
 /// Tells of the failures that a new replay keeps, and of work that it repeats although that was not undone.
 pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: &ReplayedTask, output: &Output) {
@@ -19,8 +96,9 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
     let steps = timeline::read_without_values(cluster, replay).await.unwrap_or_default();
     if let Some(kept) = steps.iter().rfind(|step| step.attempt == 0 && is_failure(step)) {
         let name = kept.name.escape_debug();
+        let outcome = if kept.state == StepState::Elapsed { "timeout" } else { "failure" };
         output.note(format!(
-            "{replay} keeps the failure of `{name}`, because later steps have followed; if the task fails again, use \
+            "{replay} keeps the {outcome} of `{name}`, because later steps have followed; if the task fails again, use \
              `tenure task replay {replay} --from-step STEP`"
         ));
     }
@@ -31,3 +109,6 @@ fn is_failure(step: &Step) -> bool {
         || (step.kind == StepKind::Signal && step.state == StepState::Elapsed)
         || step.children.as_ref().is_some_and(|children| children.failed > 0)
 }
+
+/// The number of repeated steps that one command names.
+const NAMED_STEPS_MAX: usize = 20;

@@ -6,7 +6,9 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::{signals, steps};
-use api::types::{ChangedStep, Document, Encoded, NewSignal, QueueSignal, SkipStep, Step, StepKind, StepState};
+use api::types::{
+    ChangedStep, Document, Encoded, NewSignal, QueueSignal, SignalWithStart, SkipStep, Step, StepKind, StepState,
+};
 use protocol::state::bounds::MAX_STEP_VALUE;
 use serde::Serialize;
 use serde::de::IgnoredAny;
@@ -31,6 +33,7 @@ pub struct NamedTask {
 
 /// `tenure task signal TASK NAME [VALUE]`
 #[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("queued").multiple(true)))]
 pub struct SignalArgs {
     #[command(flatten)]
     task: NamedTask,
@@ -42,11 +45,18 @@ pub struct SignalArgs {
     value: Option<OsString>,
     /// Append the signal to a queue in the task, which receives the signals of each name in order, and each of them
     /// once
-    #[arg(long)]
+    #[arg(long, group = "queued")]
     queue: bool,
     /// ID of the queued signal, so that repeating the command does not add it twice [default: a random ID]
-    #[arg(long, requires = "queue")]
+    #[arg(long, requires = "queued")]
     id: Option<String>,
+    /// Queue the signal, and start a task of this type if no unfinished task has the idempotency key TASK. With --queue,
+    /// the task is started even if no worker handles its type yet
+    #[arg(long, value_name = "TYPE", value_parser = parse::name, group = "queued")]
+    start: Option<String>,
+    /// Input of the task that --start starts: JSON, or plain text, which is sent as a JSON string [default: none]
+    #[arg(long, value_name = "VALUE", requires = "start")]
+    input: Option<String>,
 }
 
 /// `tenure task skip TASK NAME`
@@ -81,6 +91,11 @@ pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagn
     let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
     let (text, encoding) = read_value(args.value.as_deref(), short, MAX_STEP_VALUE)?;
     let (text, cluster, name) = (text.unwrap_or_default(), frame.cluster()?, &args.name);
+    if let Some(kind) = &args.start {
+        let mut signal = SignalWithStart::default();
+        (signal.value, signal.value_encoding) = (text, encoding);
+        return signal_with_start(args, kind, signal, &cluster, &frame.output).await;
+    }
     let id = args.task.id(&cluster).await?;
     if args.queue {
         let mut signal = QueueSignal::default();
@@ -100,6 +115,28 @@ pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagn
             confirm_step(&id, &changed, &fact, &frame.output);
         }
     }
+    Ok(())
+}
+
+async fn signal_with_start(
+    args: &SignalArgs,
+    kind: &str,
+    mut signal: SignalWithStart,
+    cluster: &Cluster,
+    output: &Output,
+) -> Result<(), Diagnostic> {
+    if !args.task.key && matches!(args.task.task.parse(), Ok(TaskName::Id(_))) {
+        let why = format!("--start needs an idempotency key, but `{}` looks like the ID of a task", args.task.task);
+        return Err(Diagnostic::new(Code::Usage, why).hint("use --queue for an existing task, or add --key"));
+    }
+    let input = args.input.as_ref().map(|input| as_json(input.as_bytes())).transpose()?;
+    signal.task.payload_text = input.map(|json| String::from_utf8_lossy(&json).into_owned());
+    (signal.task.kind, signal.task.once_key) = (kind.to_owned(), Some(args.task.task.clone()));
+    (signal.name, signal.id, signal.task.queue) = (args.name.clone(), args.id.clone(), args.queue);
+    signal.identify();
+    let accepted = cluster.fetch(signals::START.document().request((), &signal).repeatable()).await?;
+    let fact = if accepted.is_started { "was started with" } else { "has accepted" };
+    confirm(&accepted.task, &accepted, &format!("{fact} the signal `{}`", args.name), output);
     Ok(())
 }
 

@@ -3,12 +3,12 @@
 use std::fmt;
 
 use protocol::TaskId;
-use protocol::state::{StepChildren, StepRecord, TaskView};
+use protocol::state::{StepRecord, TaskView};
 
 use super::commands::Commands;
 use super::inputs::Inputs;
 use super::places;
-use super::stored::Stored;
+use super::stored::{self, Stored};
 use crate::error::{Error, TaskEnd};
 use crate::handler::conversions::wrappable;
 use crate::handler::task_error::TaskError;
@@ -67,7 +67,7 @@ pub(in crate::steps) struct Reader<T> {
 impl<T: Send> Reader<T> {
     /// Waits for all children, and returns their outcomes in the order of the inputs.
     pub(super) async fn all(&self, turn: &Turn<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
-        let stored = members(turn, turn.ended(record).await.children).await;
+        let stored = members(turn, turn.ended(record).await).await;
         let places = places(turn, &self.inputs, &stored).await;
         let outcomes = self.read(turn, stored.tasks).await;
         let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
@@ -77,10 +77,10 @@ impl<T: Send> Reader<T> {
 
     /// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
     pub(in crate::steps) async fn only(&self, turn: &Turn<'_>, record: StepRecord) -> Result<T, TaskError> {
-        let record = turn.ended(record).await;
-        let stored = match record.only_child {
+        let mut record = turn.ended(record).await;
+        let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
             Some(member) => Stored::only(*member),
-            None => members(turn, record.children).await,
+            None => members(turn, record).await,
         };
         if let Err(child) = self.inputs.places_of(&stored.inputs) {
             let name = quoted(&turn.name);
@@ -114,7 +114,13 @@ impl<T: Send> Reader<T> {
     }
 }
 
-async fn members(turn: &Turn<'_>, job: Option<StepChildren>) -> Stored {
-    let Some(job) = job else { return turn.pause_at("the stored step", &"it has no children").await };
-    turn.accept(Stored::read(turn.cx.client(), &job, job.total).await).await
+/// Returns the children of a step that has ended. They are read unless they have come with it.
+async fn members(turn: &Turn<'_>, record: StepRecord) -> Stored {
+    let Some(job) = &record.children else { return turn.pause_at("the stored step", &"it has no children").await };
+    if record.small_children.len() as u64 == job.total {
+        return Stored::of(record.small_children);
+    }
+    let members = turn.accept(stored::read(turn.cx.client(), job, job.total).await).await;
+    turn.cx.journal().keep_children(&record, &members);
+    Stored::of(members)
 }

@@ -1,10 +1,11 @@
 //! The children that a step has submitted. Their job keeps their inputs and their outcomes.
 
+use bytes::Bytes;
 use protocol::TaskId;
 use protocol::client::{Consistency, Work};
 use protocol::state::{
     JobQuery, JobRef, JobView, MemberFilter, MemberRange, MemberView, Query, StepChildren, TaskDetails, TaskPart,
-    TaskView,
+    TaskState, TaskView,
 };
 
 use super::inputs::Input;
@@ -13,7 +14,6 @@ use crate::error::Error;
 use crate::tasks::search::PAGE;
 
 /// The children of a step, in the order of their submission.
-#[derive(Default)]
 pub(super) struct Stored {
     pub(super) inputs: Vec<Input>,
     pub(super) tasks: Vec<TaskView>,
@@ -25,16 +25,32 @@ impl Stored {
         Self { inputs: Vec::from_iter(short_input(&member)), tasks: vec![member.task] }
     }
 
-    /// Reads a job that has so many children. Tries for as long as the attempt runs.
-    pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Self, Error> {
-        let mut stored = Self::default();
-        while (stored.tasks.len() as u64) < count {
-            let members = page(client, job, stored.tasks.len() as u64 + 1).await?;
-            stored.inputs.extend(inputs_of(client, &members).await?);
-            stored.tasks.extend(members.into_iter().map(|member| member.task));
-        }
-        Ok(stored)
+    /// Returns the children that have their inputs.
+    pub(super) fn of(members: Vec<MemberView>) -> Self {
+        let split = |member: MemberView| {
+            (Input { kind: member.task.kind.clone(), payload: member.input.unwrap_or_default() }, member.task)
+        };
+        let (inputs, tasks) = members.into_iter().map(split).unzip();
+        Self { inputs, tasks }
     }
+}
+
+/// Reads so many children of a job, with their inputs. Tries for as long as the attempt runs.
+pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Vec<MemberView>, Error> {
+    let mut all = Vec::new();
+    while (all.len() as u64) < count {
+        let mut members = page(client, job, all.len() as u64 + 1).await?;
+        let inputs = inputs_of(client, &members).await?;
+        members.iter_mut().zip(inputs).for_each(|(member, input)| member.input = Some(input.payload));
+        all.extend(members);
+    }
+    Ok(all)
+}
+
+/// Returns the result of the first child of a job, if it has one.
+pub(in crate::steps) async fn only_output(client: &Client, job: &StepChildren) -> Result<Option<Bytes>, Error> {
+    let child = page(client, job, 1).await?.swap_remove(0).task;
+    Ok(if let TaskState::Done { output, .. } = child.state { Some(output) } else { None })
 }
 
 /// Returns at least one child, from this number on.

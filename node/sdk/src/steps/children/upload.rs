@@ -6,7 +6,7 @@ use api::trace_context::Span;
 use protocol::state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition};
 
 use super::inputs::Inputs;
-use super::stored::Stored;
+use super::stored::{self, Stored};
 use super::{other_children, places};
 use crate::error::Error;
 use crate::handler::task_cx::TaskCxInternals as _;
@@ -53,7 +53,7 @@ impl<'a, T> Upload<'a, T> {
         if is_finished(&record) || sent == job.total {
             return record;
         }
-        let stored = turn.accept(Stored::read(turn.cx.client(), job, sent).await).await;
+        let stored = Stored::of(turn.accept(stored::read(turn.cx.client(), job, sent).await).await);
         let all = turn.accept(self.encode_rest()).await;
         let taken: HashSet<usize> = places(turn, &self.inputs, &stored).await.into_iter().collect();
         self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();

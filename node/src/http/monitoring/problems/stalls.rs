@@ -7,7 +7,7 @@ use api::parse::duration_text;
 use api::text::{counted, truncated};
 use api::types::{ClusterProblem, ProblemCode};
 use protocol::TaskId;
-use protocol::state::{Deadlock, DeadlockCause, PausedTasks, Query, Stalls, StuckShards};
+use protocol::state::{Deadlock, DeadlockCause, PausedTasks, Query, Stalls, StuckShards, UndeliveredSignals};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::explanation::paused_at;
@@ -29,6 +29,9 @@ pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
     let problems = deadlocks.chain(stalls.paused.iter().map(paused)).chain(stalls.shards.iter().map(stuck));
     problems.for_each(|problem| report.add(critical_if(true, problem)));
     stalls.actors.iter().for_each(|actor| report.add(super::actors::stuck(actor)));
+    let query = Query::UndeliveredSignals { prefix: String::new() };
+    let kinds = client.read_if_known::<Vec<UndeliveredSignals>>(query).await?;
+    kinds.iter().flatten().for_each(|kind| report.add(undelivered(kind)));
     Ok(())
 }
 
@@ -71,6 +74,16 @@ fn paused(PausedTasks { kind, tasks, example, pause, .. }: &PausedTasks) -> Clus
          {example}`"
     );
     ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::PausedTasks, kind, message, hint) }
+}
+
+fn undelivered(UndeliveredSignals { kind, tasks, example, signal, .. }: &UndeliveredSignals) -> ClusterProblem {
+    let (tasks, name, signal) = (counted(*tasks, "task"), kind.escape_debug(), signal.escape_debug());
+    let message = format!(
+        "{tasks} of the kind `{name}` finished with signals that were never received, such as `{signal}` in {example}"
+    );
+    let hint = "check the name of the signal, and send it again if it is still needed; with `tenure task signal --start`, \
+                a signal that comes too late for one task starts the next one";
+    ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::UndeliveredSignals, kind, message, hint) }
 }
 
 fn stuck(StuckShards { set, count, shard, ago, session, holder, .. }: &StuckShards) -> ClusterProblem {

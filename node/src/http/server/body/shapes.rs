@@ -72,7 +72,7 @@ pub(crate) const SUSPENSION: Shape = Object(&[
 
 pub(crate) const STEP_WAIT: Shape = Object(&[("of", List(Count::new(MAX_SOURCES, "names in `of`", Invalid), &Plain))]);
 
-pub(crate) const STEP_UNDO: Shape = Object(&[("task", TASK)]);
+pub(crate) const WITH_TASK: Shape = Object(&[("task", TASK)]);
 
 pub(crate) const STEP_OUTCOME: Shape =
     Object(&[("effects", List(Count::new(MAX_EFFECTS, "effects", TooLarge), &Plain))]);

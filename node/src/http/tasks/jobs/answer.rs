@@ -62,6 +62,9 @@ pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar
     if let Some(output) = view.cancelled_output {
         (task.output, task.output_encoding) = encoded(&output);
     }
+    if let Some(input) = view.input.filter(|_| hooks::sees_inputs()) {
+        ((task.input, task.input_encoding), task.headers) = (encoded(&input), view.headers);
+    }
     add_dates(&mut task, calendar);
     task
 }

@@ -32,11 +32,16 @@ pub(super) struct Report {
     error: Option<String>,
     error_detail: Option<String>,
     took_ms: Option<u64>,
+    #[serde(default)]
+    is_patch: bool,
 }
 
 /// Returns the action that stores the value or the error of a step.
 pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
     let (fence, took) = (Fence(report.fence), Duration::from_millis(report.took_ms.unwrap_or_default()));
+    if report.is_patch && (report.error.is_some() || !report.effects.is_empty()) {
+        return Err(invalid("a step with `is_patch` can have no `error` and no `effects`"));
+    }
     if let Some(error) = &report.error {
         if report.output.is_some() || !report.effects.is_empty() {
             return Err(invalid("a step with an `error` can have no `output` and no `effects`"));
@@ -53,6 +58,9 @@ pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
     let effects = Effects::default();
     gather(&report.effects, &effects).map_err(|why| invalid(why.message()))?;
     let value = value(report.output.unwrap_or_default(), report.output_encoding.as_ref())?;
+    if report.is_patch {
+        return Ok(StepAction::Patch { fence, value });
+    }
     Ok(StepAction::Store { fence, value, effects: effects.take(), took })
 }
 

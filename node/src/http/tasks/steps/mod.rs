@@ -15,12 +15,12 @@ use api::endpoint::{Body, Name};
 use api::tasks::{signals, steps};
 use api::types::{
     BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, QueueSignal, QueuedSignal,
-    ResumeTask, ResumedTask, RetryStep, SkipStep, Step, Steps, StepsQuery, StoreStep,
+    ResumeTask, ResumedTask, RetryStep, SignalWithStart, SignalledTask, SkipStep, Step, Steps, StepsQuery, StoreStep,
 };
 use axum::http::HeaderMap;
-use protocol::state::{Calendar, Query, StepAction, StepPage, StepQuery, StepRecord};
+use protocol::state::{self, Calendar, NewSteps, Query, StepAction, StepCursor, StepPage, StepQuery, StepRecord};
 use protocol::{Fence, TaskId};
-use sdk::client::ClientInternals as _;
+use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::job_refusal::JobRefusal;
 use security::audit;
@@ -46,6 +46,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(steps::SKIP, skip);
     routes.add(signals::SIGNAL, signal);
     routes.add(signals::QUEUE, queue);
+    routes.add(signals::START, start);
     routes.add(signals::RESUME, resume);
 }
 
@@ -56,17 +57,37 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
     wanted.only = query.name;
     wanted.with_values = query.values.unwrap_or(true);
     let client = state.client(&headers);
-    let (found, calendar) = tokio::join!(state.answer(client.read(Query::Steps(wanted))), state.calendar());
-    let page = StepPage::try_from(found.map_err(|why| about(task, why))?).map_err(Error::from)?;
+    let malformed =
+        || actions::invalid("`since` is not a cursor").hint("use the `cursor` of an earlier response, or 0");
+    let since = query.since.map(|text| StepCursor::parse(&text).ok_or_else(malformed)).transpose()?;
+    let (found, calendar) = tokio::join!(state.answer(read_steps(&client, wanted, since)), state.calendar());
+    let (page, cursor) = found.map_err(|why| about(task, why))?;
     let mut answer = Steps::<Step>::default();
+    if let Some((cursor, is_partial)) = cursor {
+        (answer.cursor, answer.is_partial) = (Some(cursor.to_string()), is_partial);
+    }
     answer.next = page.steps.last().filter(|_| page.has_more).map(|last| last.name.clone());
     answer.steps = page.steps.into_iter().map(|record| shown(&state, record, &calendar)).collect();
     Ok(answer)
 }
 
+/// Returns a page of steps. If the cluster can leave known ones out, also returns the next cursor, and true if it has.
+async fn read_steps(
+    client: &Client,
+    query: StepQuery,
+    since: Option<StepCursor>,
+) -> Result<(StepPage, Option<(StepCursor, bool)>), Error> {
+    if let Some(known) = since
+        && let Some(new) = client.read_if_known::<NewSteps>(Query::NewSteps(query.clone(), known)).await?
+    {
+        return Ok((new.page, Some((new.cursor, new.is_partial))));
+    }
+    Ok((client.read(Query::Steps(query)).await?.try_into()?, None))
+}
+
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepUndo>) -> Answer<ChangedStep> {
     let example = r#"{"fence": 7, "name": "charge", "task": {"kind": "refund", "payload": 42}}"#;
-    let NewStepUndo { fence, name, task, .. } = read(body::counted(body, &shapes::STEP_UNDO)?, example)?;
+    let NewStepUndo { fence, name, task, .. } = read(body::counted(body, &shapes::WITH_TASK)?, example)?;
     let action = StepAction::Undo { fence: Fence(fence), by: Box::new(task.definition()?) };
     for_attempt(&state, &headers, (id, name), action).await
 }
@@ -137,6 +158,20 @@ async fn queue(
         .map_err(|why| about(task, why))?;
     record_signal(task, "send", Some(queued.name.clone()));
     Ok(queued)
+}
+
+async fn start(state: HttpState, headers: HeaderMap, (): (), body: Body<SignalWithStart>) -> Answer<SignalledTask> {
+    let example = r#"{"task": {"kind": "digest", "once_key": "user-7"}, "name": "event", "value": 7}"#;
+    let mut signal: SignalWithStart = read(body::counted(body, &shapes::WITH_TASK)?, example)?;
+    let mut answer = SignalledTask::default();
+    (answer.id, answer.name) = (signal.identify().to_owned(), signal.name);
+    let value = actions::value(signal.value, signal.value_encoding.as_ref())?;
+    let task = state.definition(&signal.task).await?;
+    let request = state::SignalWithStart::new(task, answer.name.clone(), answer.id.clone(), value);
+    let submitted = state.answer(sdk::steps::signal_with_start(&state.client(&headers), request)).await?;
+    record_signal(submitted.task, "send", Some(answer.name.clone()));
+    (answer.task, answer.is_started) = (submitted.task.to_string(), submitted.fresh);
+    Ok(answer)
 }
 
 async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<ResumeTask>) -> Answer<ResumedTask> {
@@ -214,11 +249,13 @@ fn changed(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Change
     answer
 }
 
-/// Returns the answer for a record, with its only child.
+/// Returns the answer for a record, with the children that it has brought.
 fn shown(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
     let mut step = Step::new(&record, calendar);
-    if let Some((children, only)) = step.children.as_mut().zip(record.only_child) {
-        children.only = Some(Box::new(member(*only, &children.job, &*state.node, calendar)));
+    if let Some(children) = &mut step.children {
+        let shown = |child| member(child, &children.job, &*state.node, calendar);
+        let (only, tasks) = (record.only_child.map(|only| shown(*only)), record.small_children.into_iter().map(shown));
+        (children.only, children.tasks) = (only.map(Box::new), tasks.collect());
     }
     step
 }

@@ -51,8 +51,12 @@ impl Task {
         }
     }
 
+    pub fn knows(&self, name: &str, id: &str) -> bool {
+        self.sent.iter().any(|signal| signal.name == name && signal.id == id)
+    }
+
     pub(super) fn send(&mut self, name: &str, id: &str, value: &Bytes, time: ClusterTime) -> Option<()> {
-        if self.sent.iter().any(|signal| signal.name == name && signal.id == id) {
+        if self.knows(name, id) {
             return Some(());
         }
         let signal = Sent { name: name.to_owned(), id: id.to_owned(), value: value.clone(), time, is_taken: false };
@@ -103,6 +107,12 @@ impl Task {
         step.queued = winner.queued;
         step.winner = Some(winner.name).filter(|name| name != wait);
         step.finish(StepOutcome::Value(value), now);
+    }
+}
+
+impl Sent {
+    pub(super) fn as_taken(&self) -> Self {
+        Self { is_taken: true, ..self.clone() }
     }
 }
 

@@ -38,8 +38,8 @@ impl Task {
                 let step = self.steps.get_mut(step)?;
                 *step = Step { has_undo: step.has_undo, ..Step::new(step.kind, step.number) };
             }
-            Remedy::Input(input) => self.replace_input(input)?,
-            Remedy::Restart(input) => self.restart(&input.clone().unwrap_or_else(|| self.input.clone()))?,
+            Remedy::Input(input) => self.input = input.clone(),
+            Remedy::Restart(input) => self.restart(&input.clone().unwrap_or_else(|| self.input.clone())),
             other => panic!("no simulated client sends {other:?}"),
         }
         (self.pause, self.is_rewritten) = (None, true);
@@ -56,9 +56,7 @@ impl Task {
             }
             Suspension::Pause(pause) => self.pause_at(&pause.step, now + STEP_PAUSE, now),
             Suspension::Hold(pause) => self.pause_at(&pause.step, now + MAX_WAIT, now),
-            Suspension::Restart(restart) => {
-                self.restart(&restart.input).unwrap_or_else(|| self.pause_at("", now + STEP_PAUSE, now));
-            }
+            Suspension::Restart(restart) => self.restart(&restart.input),
         }
         // A former leader may have told the handler of the steps of an earlier round.
         self.awaits.retain(|name| self.steps.contains_key(name));
@@ -92,12 +90,9 @@ impl Task {
         }
     }
 
-    fn replace_input(&mut self, input: &Bytes) -> Option<()> {
-        (self.parent.is_none() || self.input == *input).then(|| self.input = input.clone())
-    }
-
-    fn restart(&mut self, input: &Bytes) -> Option<()> {
-        self.replace_input(input)?;
+    fn restart(&mut self, input: &Bytes) {
+        self.input = input.clone();
+        self.ends.clear();
         (self.restarts, self.failures, self.is_rewritten) = (self.restarts + 1, 0, true);
         let children = Vec::from_iter(self.children());
         self.former_children.extend(children);
@@ -108,6 +103,5 @@ impl Task {
         for (number, name) in (1..).zip(&self.path) {
             self.steps.get_mut(name).expect("the path names steps").number = number;
         }
-        Some(())
     }
 }

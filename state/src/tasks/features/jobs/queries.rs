@@ -7,6 +7,7 @@ use super::{JobAnswer, JobQuery, JobView, Jobs, MemberFilter, MemberRange, Membe
 use crate::bounds::{fitting_page, page_len};
 use crate::numbered::Numbered as _;
 use crate::tasks::Tasks;
+use crate::tasks::definition::header_bytes;
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
 use crate::{Refused, TaskStage, TaskState};
@@ -40,6 +41,18 @@ impl Tasks {
     pub(in crate::tasks) fn first_member(&self, id: JobId, most: usize) -> Option<MemberView> {
         let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
         (bytes <= most).then_some(member)
+    }
+
+    /// Returns all members of a job with their inputs and outputs, if they take at most so many bytes of an answer.
+    pub(in crate::tasks) fn small_members(&self, id: JobId, mut room: usize) -> Option<Vec<MemberView>> {
+        let mut member = |number| {
+            let (member, bytes) = self.member_view((id, number), true);
+            let record = self.record_of_member((id, number));
+            let (input, headers) = (record.spec().payload.clone(), record.options.unpack().headers);
+            room = room.checked_sub(bytes + input.len() + header_bytes(&headers))?;
+            Some(MemberView { input: Some(input), headers, ..member })
+        };
+        (1..=self.jobs.counts(id)?.total()).map(&mut member).collect()
     }
 
     /// Returns a member, and an upper bound of its size in an answer.

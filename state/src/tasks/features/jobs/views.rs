@@ -1,6 +1,6 @@
 //! Jobs and their members, as users see them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -160,6 +160,10 @@ numbered! {
         16, V9 => pub summary_is_input: bool,
         /// True if a client has saved its output.
         17, V9 => pub is_delivered: bool,
+        /// The input with which it was submitted. Only among the small children of a step.
+        18, V10 => pub input: Option<Bytes>,
+        /// The headers that belong to that input.
+        19, V10 => pub headers: BTreeMap<String, String>,
     }
 }
 
@@ -222,6 +226,7 @@ impl MemberView {
         (self.summary, self.warning, self.source) = (text.into(), None, None);
         (self.task.kind, self.task.once_key, self.task.history) = (text.into(), None, Vec::new());
         (self.cancelled_output, self.summary_is_input) = (None, false);
+        (self.input, self.headers) = (None, BTreeMap::new());
         match &mut self.task.state {
             TaskState::Done { output, .. } => output.clear(),
             TaskState::Failed { message, output, .. } => (*message, *output) = (text.into(), Bytes::new()),

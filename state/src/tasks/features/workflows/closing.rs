@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Workflows;
 use super::bounds::MAX_STEP_VALUES;
-use super::records::{Standing, StepRecord, StepUndo};
+use super::records::{Standing, StepRecord, StepUndo, UndoneStep};
 use crate::Step;
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::mutants::{Bug, is_on};
@@ -86,6 +86,8 @@ impl Tasks {
         // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
         undo.options.undoes_step = true;
         undo.options.is_patient = self.version >= Version::V9;
+        let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
+        undo.options.undone_step = (self.version >= Version::V10).then(undone);
         let by = self.submit_undo(id, &undo, (ClusterTime::NEVER, Duration::ZERO), step);
         self.workflows.edit(id, &name, |stored| stored.record.undone_by = Some(by));
         true

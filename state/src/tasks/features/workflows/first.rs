@@ -14,13 +14,14 @@ use bytes::Bytes;
 
 use super::bounds::MAX_SOURCES;
 use super::records::StoredStep;
-use super::steps::check_name;
+use super::steps::{Target, check_name};
 use super::{StepKind, StepOutcome, StepRecord, Workflows};
 use crate::answer::require;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
 use crate::{RefusalCode, Refused, Step, TaskStage};
 
 /// An event that can end a wait.
@@ -46,8 +47,37 @@ impl Tasks {
             if is_open && self.workflows.award(task, &mut wait.record, first, step.time).is_ok() {
                 let name = wait.record.name.clone();
                 self.workflows.put(task, wait);
+                self.number_end(task, &name);
                 self.wake(task, &name, step);
             }
+        }
+    }
+
+    /// Replaces the sources of an open race by those of newer code, and decides the race again. Its timeout stays.
+    pub(super) fn change_sources(
+        &mut self,
+        target: Target<'_>,
+        mut wait: StoredStep,
+        of: &[String],
+        now: ClusterTime,
+    ) -> Result<(), Refused> {
+        let is_open_race = wait.open_sources().next().is_some() && !self.is_due(&wait, now);
+        if self.version < Version::V10 || !is_open_race || of.is_empty() || wait.record.of == of {
+            return Ok(());
+        }
+        wait.record.of = of.to_vec();
+        self.workflows.admit(target, &wait.record)?;
+        self.workflows.decide(target.task, &mut wait.record, now)?;
+        self.workflows.put(target.task, wait);
+        self.number_end(target.task, target.name);
+        Ok(())
+    }
+
+    /// Wakes a task that has got a new signal while it sleeps at a race. Newer code may have added the signal to it.
+    pub(super) fn wake_racer(&mut self, task: TaskId, step: &mut Step<'_>) {
+        let race = self.workflows.awaited_by(task).find(|stored| !stored.record.of.is_empty()).cloned();
+        if let Some(race) = race.filter(|_| self.version >= Version::V10) {
+            self.wake(task, &race.record.name, step);
         }
     }
 

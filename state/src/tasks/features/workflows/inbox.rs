@@ -21,6 +21,7 @@ use crate::digest::Tag;
 use crate::table::{Row, Table};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
 use crate::{RefusalCode, Refused, Step};
 
 /// The queues of all tasks.
@@ -56,7 +57,8 @@ struct Load {
 }
 
 impl Tasks {
-    /// Queues a signal, unless it is a repetition. An open wait takes it at once.
+    /// Queues a signal, unless it is a repetition. An open wait takes it at once. A signal for a task that has failed
+    /// goes to its replay.
     pub(super) fn send(
         &mut self,
         target: Target<'_>,
@@ -64,16 +66,9 @@ impl Tasks {
         value: &Bytes,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
-        let Target { task, name, .. } = target;
-        let signal = QueuedSignal {
-            name: name.into(),
-            id: id.into(),
-            arrived: step.time,
-            value: Some(value.clone()),
-            queued_as: None,
-        };
-        signal.check()?;
-        if self.stage(task).is_some() && self.workflows.inbox.knows(task, &signal) {
+        let signal = QueuedSignal::new(target.name, id, value, step.time)?;
+        let (task, name) = (self.receiver_for(target.task), target.name);
+        if [target.task, task].iter().any(|it| self.stage(*it).is_some() && self.workflows.inbox.knows(*it, &signal)) {
             return Ok(());
         }
         self.check_may_receive(task)?;
@@ -87,7 +82,14 @@ impl Tasks {
         target.check_room(signal.size())?;
         self.workflows.inbox.push(task, signal);
         self.offer(task, name, step);
+        self.wake_racer(task, step);
         Ok(())
+    }
+
+    /// Returns the last task that has taken up the work of this one, if that has a record.
+    fn receiver_for(&self, task: TaskId) -> TaskId {
+        let last = self.lineages.on_from(task).last().filter(|last| self.stage(*last).is_some());
+        last.filter(|_| self.version >= Version::V10).unwrap_or(task)
     }
 }
 
@@ -137,6 +139,31 @@ impl Inbox {
         }
     }
 
+    /// Moves all rows of a task to a new one.
+    pub(super) fn pass_on(&mut self, from: TaskId, to: TaskId) {
+        for number in Vec::from_iter(self.numbers(from)) {
+            let signal = self.remove(from, number);
+            self.insert(to, number, signal);
+        }
+    }
+
+    /// Lets a new task recognise the repetitions of the last signals that another task has accepted.
+    pub(super) fn copy_ids(&mut self, from: TaskId, to: TaskId) {
+        for number in Vec::from_iter(self.numbers(from).rev().take(KEPT_SIGNAL_IDS)) {
+            self.insert(
+                to,
+                number,
+                QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() },
+            );
+        }
+    }
+
+    /// Returns the name of an untaken signal of a task.
+    pub(super) fn first_name(&self, task: TaskId) -> Option<&str> {
+        let (owner, name, _) = self.queued.get_next(&(task, Arc::default(), 0))?;
+        (*owner == task).then_some(name)
+    }
+
     /// Removes one row of a task, and returns its size in bytes.
     pub(super) fn discard_one(&mut self, task: TaskId) -> Option<usize> {
         let number = self.numbers(task).next()?;
@@ -158,7 +185,7 @@ impl Inbox {
         self.loads.get(&task).copied().unwrap_or_default()
     }
 
-    fn knows(&self, task: TaskId, signal: &QueuedSignal) -> bool {
+    pub(super) fn knows(&self, task: TaskId, signal: &QueuedSignal) -> bool {
         self.ids.contains(&(task, signal.name.clone(), signal.id.clone()))
     }
 
@@ -166,11 +193,12 @@ impl Inbox {
         self.rows.range((task, 0)..=(task, u64::MAX)).map(|((_, number), _)| *number)
     }
 
-    fn push(&mut self, task: TaskId, signal: QueuedSignal) {
+    pub(super) fn push(&mut self, task: TaskId, signal: QueuedSignal) {
         self.insert(task, self.next_number(task), signal);
     }
 
-    fn next_number(&self, task: TaskId) -> u64 {
+    /// Returns the number of the next row of a task. It grows whenever a signal arrives or is taken.
+    pub(super) fn next_number(&self, task: TaskId) -> u64 {
         self.numbers(task).next_back().unwrap_or(0) + 1
     }
 
@@ -206,6 +234,13 @@ impl Inbox {
 }
 
 impl QueuedSignal {
+    /// Returns a signal that arrives now, or refuses an invalid one.
+    pub(super) fn new(name: &str, id: &str, value: &Bytes, now: ClusterTime) -> Result<Self, Refused> {
+        let signal =
+            Self { name: name.into(), id: id.into(), arrived: now, value: Some(value.clone()), queued_as: None };
+        signal.check().map(|()| signal)
+    }
+
     fn check(&self) -> Result<(), Refused> {
         check_name(&self.name)?;
         require((1..=MAX_STEP_NAME).contains(&self.id.len()), RefusalCode::STEP_NAME, 0)?;
@@ -213,7 +248,7 @@ impl QueuedSignal {
         require(bytes <= MAX_STEP_VALUE, RefusalCode::LARGE_STEP, bytes as u64)
     }
 
-    fn size(&self) -> usize {
+    pub(super) fn size(&self) -> usize {
         SIGNAL_BYTES + self.name.len() + self.id.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }

@@ -11,6 +11,8 @@
 //! | `records`, `requests`, `queries` | the rows, what clients send, and the answers |
 //! | `steps`, `tries` | the values and errors of code, and its retries |
 //! | `waits`, `inbox`, `first` | sleeps and signals, queued signals, and races |
+//! | `starters`, `undelivered` | signals that start a task, and signals that a task has not received |
+//! | `order` | the order in which steps end, and the steps that a worker lacks |
 //! | `children` | the jobs of steps |
 //! | `suspensions`, `restarts` | the end of an attempt whose task goes on |
 //! | `unread`, `remedies` | the ways out of a pause |
@@ -31,6 +33,7 @@ mod children;
 mod closing;
 mod first;
 mod inbox;
+mod order;
 mod queries;
 mod records;
 mod remedies;
@@ -39,9 +42,11 @@ mod requests;
 mod restarts;
 mod retired_keys;
 mod serial_runs;
+mod starters;
 mod steps;
 mod suspensions;
 mod tries;
+mod undelivered;
 mod unread;
 mod waits;
 
@@ -53,12 +58,17 @@ use imbl::{OrdMap, OrdSet};
 pub use self::child_keys::ChildKey;
 use self::child_keys::Lines;
 use self::inbox::Inbox;
+pub use self::order::{NewSteps, StepCursor};
 pub use self::queries::{PausedTasks, StepPage};
 pub(crate) use self::records::WorkflowItem;
 use self::records::{STEP_BYTES, Standing, StepKey, StepUndo, StoredStep};
-pub use self::records::{StepChildren, StepKind, StepOutcome, StepRecord, key_hash};
+pub use self::records::{StepChildren, StepKind, StepOutcome, StepRecord, UndoneStep, key_hash};
 pub use self::replays::Resumed;
 pub use self::requests::{NewChildren, Remedy, Restart, StepAction, StepPause, StepQuery, Suspension};
+use self::restarts::RoundInput;
+pub use self::starters::SignalWithStart;
+use self::starters::Starter;
+pub use self::undelivered::UndeliveredSignals;
 use super::plans::Moment;
 use crate::digest::{Tag, fingerprint};
 use crate::image::Item;
@@ -74,6 +84,10 @@ pub(in crate::tasks) struct Workflows {
     undos: Table<StepUndo>,
     standings: Table<Standing>,
     inbox: Inbox,
+    starters: Table<Starter>,
+    round_inputs: Table<RoundInput>,
+    /// The tasks that are done, and have signals that they have not received.
+    undelivered: OrdSet<TaskId>,
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
@@ -106,7 +120,8 @@ impl Workflows {
     /// Returns the size of all rows, in bytes.
     pub(in crate::tasks) fn bytes(&self) -> u64 {
         let keys = self.lines.rounds.bytes() + self.lines.retired.rows.bytes();
-        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + self.inbox.rows.bytes() + keys
+        let inputs = self.inbox.rows.bytes() + self.starters.bytes() + self.round_inputs.bytes();
+        self.steps.bytes() + self.undos.bytes() + self.standings.bytes() + inputs + keys
     }
 
     /// Returns the hash of all rows. It is zero if there are none, as in builds without steps.
@@ -117,6 +132,8 @@ impl Workflows {
             self.undos.digest(),
             self.standings.digest(),
             self.inbox.rows.digest(),
+            self.starters.digest(),
+            self.round_inputs.digest(),
             self.lines.rounds.digest(),
             self.lines.retired.rows.digest(),
         ]
@@ -135,6 +152,8 @@ impl Workflows {
             self.lines.rounds.into_rows().map(|((line, place), next)| WorkflowItem::Round(line, place, next.0));
         let signals =
             self.inbox.rows.into_rows().map(|((task, number), signal)| WorkflowItem::Signal(task, number, signal));
+        let starters = self.starters.into_rows().map(|(task, starter)| WorkflowItem::Starter(task, starter));
+        let inputs = self.round_inputs.into_rows().map(|(task, input)| WorkflowItem::RoundInput(task, input));
         steps
             .chain(undos)
             .chain(standings)
@@ -142,6 +161,8 @@ impl Workflows {
             .chain(retired)
             .chain(rounds)
             .chain(signals)
+            .chain(starters)
+            .chain(inputs)
             .map(Item::Workflow)
     }
 
@@ -186,6 +207,19 @@ impl Workflows {
     pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
         if self.has_rows(task) {
             self.discarded.insert(task);
+            self.undelivered.remove(&task);
+        }
+        self.forget_inputs(task);
+    }
+
+    /// Removes the inputs that a task has beside that of its record.
+    fn forget_inputs(&mut self, task: TaskId) {
+        // A removal copies a path of the map even if the key is missing.
+        if self.starters.contains_key(&task) {
+            self.starters.remove(&task);
+        }
+        if self.round_inputs.contains_key(&task) {
+            self.round_inputs.remove(&task);
         }
     }
 
@@ -323,6 +357,8 @@ impl Tasks {
                 let is_sound =
                     is_new && task <= self.records.last_id() && self.workflows.check_step(task, &step.record).is_ok();
                 if is_sound {
+                    let is_undelivered = step.record.untaken_signal().is_some() && self.is_done(task);
+                    self.workflows.undelivered.extend(is_undelivered.then_some(task));
                     self.workflows.put(task, Arc::unwrap_or_clone(step));
                     self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
                 }
@@ -331,7 +367,16 @@ impl Tasks {
             WorkflowItem::Signal(task, number, signal) => {
                 let is_sound = task <= self.records.last_id() && self.workflows.inbox.restore(task, number, signal);
                 self.workflows.discarded.extend((is_sound && self.stage(task).is_none()).then_some(task));
+                let is_undelivered = self.workflows.inbox.queued(task) > 0 && self.is_done(task);
+                self.workflows.undelivered.extend(is_undelivered.then_some(task));
                 is_sound
+            }
+            WorkflowItem::Starter(task, starter) => {
+                let is_sound = self.stage(task).is_some() && starter.is_valid();
+                is_sound && self.workflows.starters.insert(&task, starter).is_none()
+            }
+            WorkflowItem::RoundInput(task, input) => {
+                self.stage(task).is_some() && self.workflows.round_inputs.insert(&task, input).is_none()
             }
             WorkflowItem::Undo(task, undo) => {
                 let number = self.workflows.step(task, &undo.step).map(|step| step.record.number);
@@ -348,6 +393,10 @@ impl Tasks {
                 is_first && count <= self.records.counts().attempts
             }
         }
+    }
+
+    fn is_done(&self, task: TaskId) -> bool {
+        self.stage(task) == Some(TaskStage::Done)
     }
 
     fn restore_standing(&mut self, task: TaskId, standing: Standing) -> bool {

@@ -51,18 +51,30 @@ impl State {
 
 impl Tasks {
     pub(crate) fn query_steps(&self, query: &StepQuery) -> Result<StepPage, Refused> {
+        self.page_of_steps(query, |_| true, std::convert::identity)
+    }
+
+    /// Returns those of the steps of a query that are wanted, as far as their completed views fit into one answer.
+    pub(super) fn page_of_steps(
+        &self,
+        query: &StepQuery,
+        is_wanted: impl Fn(&StoredStep) -> bool,
+        complete: impl Fn(StepRecord) -> StepRecord,
+    ) -> Result<StepPage, Refused> {
         query.check()?;
         self.stage(query.task).ok_or(Refused::NotFound)?;
+        let is_repeated = self.repeated_by_replay(query.task);
+        let view = |stored: &Arc<StoredStep>| {
+            let is_repeated_by_replay = is_repeated(&stored.record);
+            complete(StepRecord { is_repeated_by_replay, ..self.view_of_step(stored, query.with_values) })
+        };
         if let Some(name) = &query.only {
-            let found =
-                self.workflows.step(query.task, name).map(|stored| self.view_of_step(stored, query.with_values));
-            return Ok(StepPage { steps: found.into_iter().collect(), has_more: false });
+            let found = self.workflows.step(query.task, name).filter(|stored| is_wanted(stored));
+            return Ok(StepPage { steps: found.map(view).into_iter().collect(), has_more: false });
         }
-        let all = self.workflows.steps_after(query.task, &query.after);
-        let views = all.map(|stored| self.view_of_step(stored, query.with_values));
-        let steps: Vec<StepRecord> = fitting_page(views, StepRecord::size).collect();
-        let has_more =
-            steps.last().is_some_and(|last| self.workflows.steps_after(query.task, &last.name).next().is_some());
+        let after = |name: &str| self.workflows.steps_after(query.task, name).filter(|stored| is_wanted(stored));
+        let steps: Vec<StepRecord> = fitting_page(after(&query.after).map(view), StepRecord::size).collect();
+        let has_more = steps.last().is_some_and(|last| after(&last.name).next().is_some());
         Ok(StepPage { steps, has_more })
     }
 

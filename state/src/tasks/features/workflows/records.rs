@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::StepPause;
 use super::child_keys::Place;
 use super::inbox::QueuedSignal;
+use super::restarts::RoundInput;
 use super::retired_keys::RetiredKey;
+use super::starters::Starter;
 use crate::bounds::PLAN_BYTES;
 use crate::digest::Tag;
 use crate::numbered::{Numbered as _, numbered};
@@ -81,6 +83,17 @@ numbered! {
         25, V9 => pub is_draining: bool,
         /// The number that its signal had in the queue, if it has taken one from there.
         26, V9 => pub queued_as: Option<u64>,
+        /// Its position in the order in which the steps of the task have ended, counted from 1. Zero unless an attempt
+        /// has reached it and it has ended, and for a step that ended before cluster version 10.
+        27, V10 => pub end_order: u32,
+        /// All its children with their inputs, if it has ended and they are small. Only in [`NewSteps`](super::NewSteps).
+        28, V10 => pub small_children: Vec<MemberView>,
+        /// True if it has finished and was not undone, but a replay runs it again because an earlier step was undone.
+        /// Only in the answer to a query about a task that has ended.
+        29, V10 => pub is_repeated_by_replay: bool,
+        /// True if its value only decides which version of the code the task runs. A replay that keeps any later step
+        /// keeps it, too.
+        30, V10 => pub is_patch: bool,
     }
 }
 
@@ -145,6 +158,16 @@ pub(crate) struct StepUndo {
     pub(super) by: Arc<TaskDefinition>,
 }
 
+/// The step that an undo task undoes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UndoneStep {
+    /// The task that has the step.
+    pub task: TaskId,
+    /// The name of the step.
+    pub name: String,
+}
+
 /// The condition of a task that has no live attempt because of its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Standing {
@@ -171,6 +194,8 @@ pub(crate) enum WorkflowItem {
     /// These come before the rounds.
     RetiredKey(Place, RetiredKey),
     Signal(TaskId, u64, QueuedSignal),
+    Starter(TaskId, Starter),
+    RoundInput(TaskId, RoundInput),
 }
 
 impl StepRecord {
@@ -196,7 +221,7 @@ impl StepRecord {
         // The winner is one of the sources, and the taker has this step as a source. So a decision adds only its value.
         let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
         let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
-        let child = if self.only_child.is_some() { self.fields_size() } else { 0 };
+        let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child
     }
 

@@ -34,10 +34,10 @@ impl State {
             Remedy::Rerun { step: name } => tasks.reopen_step(task, name)?,
             Remedy::Input(input) => {
                 tasks.check_input(target, input)?;
-                tasks.records.edit(task, |record| record.set_input(input.clone()));
+                tasks.replace_input(task, input.clone(), None);
             }
             Remedy::Restart(input) => {
-                let input = input.clone().unwrap_or_else(|| tasks.records[&task].record().spec().payload.clone());
+                let input = input.clone().unwrap_or_else(|| tasks.round_input(task).input);
                 tasks.check_input(target, &input)?;
                 tasks.begin_round(task, &Restart::new(input), tasks.has_begun(task));
             }
@@ -72,6 +72,7 @@ impl Tasks {
             _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit())? },
         };
         self.workflows.overwrite(target, stored, value, now)?;
+        self.number_end(target.task, target.name);
         self.note_steps(target.task, true);
         Ok(())
     }
@@ -91,9 +92,8 @@ impl Tasks {
 
     fn check_input(&self, target: Target<'_>, input: &Bytes) -> Result<(), Refused> {
         check_size(input.len(), MAX_VALUE)?;
-        let record = self.records[&target.task].record();
-        record.check_new_input(input)?;
-        target.check_room(input.len().saturating_sub(record.spec().payload.len()))
+        self.check_new_input(target.task, input)?;
+        target.check_room(input.len().saturating_sub(self.round_input(target.task).input.len()))
     }
 }
 

@@ -1,7 +1,10 @@
 //! The steps that a replay, or the retry of a job's member, takes over from the task that it repeats (W9).
 //!
 //! A replay must take the branches that its original has taken. So it keeps an error or a timeout if the task went on
-//! to another step, unless the last attempt has blamed that step for its failure.
+//! from it to another step, unless the last attempt has blamed that step for its failure.
+//!
+//! Later steps may rest on the value of a step that was undone. So a replay repeats the first undone step and all
+//! later ones, except for the finished steps that the operator keeps, and the patches that led to them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
-use super::{StepChildren, StepKind, StepOutcome, StepRecord};
+use super::{StepChildren, StepKind, StepOutcome, StepRecord, Workflows};
 use crate::answer::require;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
@@ -38,9 +41,28 @@ impl Resumed {
 impl Tasks {
     /// Refuses a replay that cannot begin at the step that it names.
     pub(in crate::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
-        require(!self.workflows.has_undoable_steps(dead), RefusalCode::REPLAYED_UNDONE, dead.0)?;
+        let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(dead);
+        require(is_possible, RefusalCode::REPLAYED_UNDONE, dead.0)?;
         let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.began.is_some());
         require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
+    }
+
+    /// Refuses a replay that cannot keep the step that it names.
+    pub(in crate::tasks) fn check_kept_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
+        let can_stay =
+            self.workflows.step(dead, name).is_some_and(|stored| self.workflows.stands(dead, &stored.record));
+        require(can_stay, RefusalCode::REPLAYED_UNKEPT, dead.0)
+    }
+
+    /// Returns a test for the steps of a task whose work stands, but which its replay runs again.
+    pub(super) fn repeated_by_replay(&self, task: TaskId) -> impl Fn(&StepRecord) -> bool {
+        let has_failed = self.stage(task).is_some_and(|stage| stage.is_final() && stage != TaskStage::Done);
+        let steps = self.workflows.steps_after(task, "").take_while(|_| has_failed);
+        let first_undone = steps.filter(|stored| stored.record.has_undo).map(|stored| stored.record.position()).min();
+        move |step| {
+            let is_repeated = first_undone.is_some_and(|first| step.position() > first || self.version < Version::V10);
+            is_repeated && self.workflows.stands(task, step)
+        }
     }
 
     /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
@@ -48,8 +70,10 @@ impl Tasks {
         self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
         let original = self.records[&dead].record().options();
         let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
-        let Options { undoes_step, is_patient, .. } = original;
-        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step, is_patient, ..options })
+        let Options { undoes_step, undone_step, is_patient, .. } = original;
+        self.pass_starter(dead, id);
+        self.pass_round_input(dead, id);
+        self.pass_steps(dead, id, Options { replayed_schedule, undoes_step, undone_step, is_patient, ..options })
     }
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
@@ -60,17 +84,19 @@ impl Tasks {
     }
 
     /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
-    /// that task is done, or if steps of it are undone.
+    /// that task is done. If steps of it are undone, all steps of the new task get new keys.
     fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
-        let first_step = options.from_step.take();
+        let (first_step, also_kept) = (options.from_step.take(), std::mem::take(&mut options.kept_steps));
         let record = self.records[&from].record();
         let is_undone = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
         let stage = record.state().stage();
-        if is_undone || !stage.is_final() || stage == TaskStage::Done {
+        if (is_undone && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        let (first, Options { key_round, restarts, .. }) = (Resumed::of(&record), record.options.unpack());
-        let steps = self.kept_steps(&record, first_step.as_deref());
+        let Options { key_round, restarts, .. } = if is_undone { Options::new() } else { record.options.unpack() };
+        let resumes = (!is_undone).then(|| Box::new(Resumed::of(&record)));
+        let is_first = |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (is_undone && step.has_undo);
+        let steps = self.kept_steps(&record, is_first, &also_kept);
         let has_steps = !steps.is_empty() || restarts > 0;
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
             if let Some(children) = &record.children {
@@ -81,7 +107,7 @@ impl Tasks {
             self.workflows.put(to, StoredStep { record, until });
         }
         self.pass_queue(from, to);
-        Options { has_steps, resumes: Some(Box::new(first)), key_round, restarts, ..options }
+        Options { has_steps, resumes, key_round, restarts, ..options }
     }
 
     /// Gives a replay the queue of its original, with the signals of the waits that it has not taken over.
@@ -97,20 +123,31 @@ impl Tasks {
         self.workflows.inbox.copy(from, to, returned);
     }
 
-    /// Returns the steps that the replay of a task takes over, in their order. They all come before `first_step`.
-    fn kept_steps(&self, dead: &Record, first_step: Option<&str>) -> Vec<StoredStep> {
+    /// Returns the steps that the replay of a task takes over, in their order. Except for those that are `also_kept`,
+    /// they come before the first step that must run again.
+    fn kept_steps(
+        &self,
+        dead: &Record,
+        is_first: impl Fn(&StepRecord) -> bool,
+        also_kept: &[String],
+    ) -> Vec<StoredStep> {
         let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
-        let last = steps.iter().rfind(|stored| stored.record.began.is_some()).map(|stored| stored.record.number);
-        if let Some(first) = steps.iter().position(|stored| Some(stored.record.name.as_str()) == first_step) {
-            // A signal stays if no attempt has come to it.
+        let built_on = self.built_on(&steps);
+        if let Some(first) = steps.iter().position(|stored| is_first(&stored.record)) {
+            let is_chosen =
+                |step: &StepRecord| also_kept.contains(&step.name) && self.workflows.stands(dead.id(), step);
             let later = steps.split_off(first);
-            steps.extend(later.into_iter().filter(|stored| stored.record.began.is_none()));
+            let last_chosen = later.iter().map(|it| &it.record).rfind(|step| is_chosen(step)).map(StepRecord::position);
+            let leads_there = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
+            // A signal stays if no attempt has come to it.
+            let stays = |step: &StepRecord| step.began.is_none() || is_chosen(step) || leads_there(step);
+            steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
         let is_decision = |step: &StepRecord| {
             // A step without an attempt was taken over, so an earlier task went on from it.
-            let is_built_on = Some(step.number) != last || step.attempt == 0;
+            let is_built_on = built_on.contains(&step.number) || step.attempt == 0;
             keeps_decisions && is_built_on && step.blamed_by != Some(dead.attempts)
         };
         steps.retain(|StoredStep { record: step, .. }| match (&step.outcome, &step.children) {
@@ -126,5 +163,34 @@ impl Tasks {
         let lacks_taker = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
         steps.retain(|stored| stored.record.began.is_some() || !lacks_taker(&stored.record));
         steps
+    }
+
+    /// Returns the numbers of those of these ordered steps from whose end the task may have gone on to another step.
+    fn built_on(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
+        let (mut numbers, mut last_begin, mut last_value) = (BTreeSet::new(), None, 0);
+        for StoredStep { record: step, .. } in steps.iter().rev() {
+            // The beginning of code that has no earlier record is only an estimate, so a later value counts, too.
+            let is_followed = step.ended <= last_begin || step.end_order < last_value;
+            if step.began.is_none() || (last_begin.is_some() && (is_followed || self.version < Version::V10)) {
+                numbers.insert(step.number);
+            }
+            last_begin = last_begin.max(step.began);
+            if step.kind == StepKind::Run && matches!(step.outcome, Some(StepOutcome::Value(_))) {
+                last_value = last_value.max(step.end_order);
+            }
+        }
+        numbers
+    }
+}
+
+impl Workflows {
+    /// Returns true if a step has finished work or has received a signal, and nothing undoes that.
+    fn stands(&self, task: TaskId, step: &StepRecord) -> bool {
+        let has_worked = match step.outcome {
+            Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
+            Some(StepOutcome::Joined { failed }) => failed == 0,
+            _ => false,
+        };
+        !step.has_undo && (has_worked || self.has_signal(task, step))
     }
 }

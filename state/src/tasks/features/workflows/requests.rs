@@ -121,6 +121,13 @@ pub enum StepAction {
         /// The duration of the rest.
         pause: Duration,
     },
+    /// Stores the decision whether the task runs the code of a deployment. See [`StepRecord::is_patch`].
+    Patch {
+        /// The fence of the attempt.
+        fence: Fence,
+        /// The decision, in the worker's encoding.
+        value: Bytes,
+    },
 }
 
 /// A part of the children of a step.
@@ -223,6 +230,7 @@ impl StepAction {
             | Self::First { .. }
             | Self::Send { .. }
             | Self::Retry { .. } => Version::V9,
+            Self::Patch { .. } => Version::V10,
             _ => Version::V8,
         };
         self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
@@ -238,7 +246,7 @@ impl StepAction {
             Self::Children { part, .. } => {
                 part.tasks.iter().map(JobTask::size).chain(part.undo.iter().map(TaskDefinition::size)).sum()
             }
-            Self::Signal(value) => value.len(),
+            Self::Signal(value) | Self::Patch { value, .. } => value.len(),
             Self::Send { id, value } => id.len() + value.len(),
             Self::First { of, .. } => size_of_texts(of),
             Self::Sleep { .. } | Self::AwaitSignal { .. } | Self::Skip | Self::Blame { .. } => 0,
@@ -260,6 +268,7 @@ impl StepAction {
             | Self::First { .. }
             | Self::Send { .. }
             | Self::Retry { .. }
+            | Self::Patch { .. }
             | Self::Skip => Vec::new(),
         }
     }

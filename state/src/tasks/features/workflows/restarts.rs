@@ -5,21 +5,38 @@
 //! * A restart loses no signal that a wait has not taken.
 //! * The steps of an earlier round are never undone. Its unfinished children are cancelled, and undo themselves.
 //! * A restart that is refused changes nothing, and the task pauses.
+//! * The record of a child, or of another member of a job, keeps its first input, because the job recognises the member
+//!   by it. Its attempts get the [`RoundInput`] instead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::records::StoredStep;
 use super::serial_runs::schedule_of_run;
 use super::{Restart, StepPause, StepRecord};
 use crate::access::EXEC;
 use crate::answer::require;
+use crate::bounds::PLAN_BYTES;
+use crate::digest::Tag;
 use crate::mutants::{Bug, is_on};
 use crate::sorting::OrderBy as _;
+use crate::table::Row;
+use crate::tasks::Tasks;
 use crate::tasks::definition::header_bytes;
 use crate::tasks::features::effects::Metadata;
-use crate::tasks::{Record, Tasks};
 use crate::types::TaskId;
-use crate::{RefusalCode, Refused, Step};
+use crate::version::Version;
+use crate::{LiveTask, Options, RefusalCode, Refused, Step};
+
+/// The input and the headers of the present round of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RoundInput {
+    pub(super) input: Bytes,
+    headers: BTreeMap<String, String>,
+}
 
 impl Tasks {
     /// Restarts a task for its live attempt. The caller has checked the sizes, and ends the attempt.
@@ -30,13 +47,16 @@ impl Tasks {
         metadata: &mut Metadata<'_>,
         step: &mut Step<'_>,
     ) -> Result<(), StepPause> {
-        let record = self.records[&id].record();
-        if record.check_new_input(&restart.input).is_err() {
-            return Err(StepPause::at_restart("a child, a member of a job and a command must keep their input"));
+        if self.check_new_input(id, &restart.input).is_err() {
+            return Err(StepPause::at_restart(if self.version >= Version::V10 {
+                "a command must keep its input"
+            } else {
+                "a child, a member of a job and a command must keep their input"
+            }));
         }
-        let headers = header_bytes(&record.options.unpack().headers);
-        let bytes = restart.input.len() + restart.headers.as_ref().map_or(headers, header_bytes);
-        if bytes > record.spec().payload.len() + headers && self.records.sizes().charged > metadata.quota.with_results()
+        let RoundInput { input, headers } = self.round_input(id);
+        let bytes = restart.input.len() + header_bytes(restart.headers.as_ref().unwrap_or(&headers));
+        if bytes > input.len() + header_bytes(&headers) && self.records.sizes().charged > metadata.quota.with_results()
         {
             return Err(StepPause::at_restart("the cluster is full, and has no room for a larger input"));
         }
@@ -57,11 +77,64 @@ impl Tasks {
             let mut options = record.options.unpack();
             options.restarts = options.restarts.saturating_add(1);
             options.is_begun_run = has_begun && schedule_of_run(&record.options()).is_some();
-            options.headers = restart.headers.clone().unwrap_or(options.headers);
             record.options = options.into();
-            record.set_input(restart.input.clone());
         });
+        self.replace_input(id, restart.input.clone(), restart.headers.clone());
         self.note_steps(id, true);
+    }
+
+    /// Returns the input and the headers that the attempts of a task get.
+    pub(super) fn round_input(&self, id: TaskId) -> RoundInput {
+        self.workflows.round_inputs.get(&id).cloned().unwrap_or_else(|| {
+            let record = self.records[&id].record();
+            RoundInput { input: record.spec().payload.clone(), headers: record.options.unpack().headers }
+        })
+    }
+
+    /// Gives the later attempts of a task this input, and these headers if there are any.
+    pub(super) fn replace_input(&mut self, id: TaskId, input: Bytes, headers: Option<BTreeMap<String, String>>) {
+        if self.version >= Version::V10 && self.records[&id].record().options.job().is_some() {
+            let known = self.round_input(id);
+            let next = RoundInput { input, headers: headers.unwrap_or_else(|| known.headers.clone()) };
+            if next != known {
+                self.workflows.round_inputs.insert(&id, next);
+            }
+            return;
+        }
+        self.records.edit(id, |record| {
+            if let Some(headers) = headers {
+                record.options = Options { headers, ..record.options.unpack() }.into();
+            }
+            record.set_input(input);
+        });
+        if self.workflows.round_inputs.contains_key(&id) {
+            self.workflows.round_inputs.remove(&id);
+        }
+    }
+
+    /// Refuses another input for a command, because only an operator may choose a command, and any submitter may send a
+    /// remedy. Before version 10, also refuses one for a member of a job.
+    pub(super) fn check_new_input(&self, id: TaskId, input: &Bytes) -> Result<(), Refused> {
+        let (record, is_same) = (self.records[&id].record(), self.round_input(id).input == *input);
+        let may_change = self.version >= Version::V10 || record.options.job().is_none();
+        require(is_same || may_change, RefusalCode::MEMBER_INPUT, 0)?;
+        require(is_same || record.spec().kind != EXEC, RefusalCode::UNFIT_REMEDY, 0)
+    }
+
+    /// Puts the input of its present round into a task that the master dispatches.
+    pub(in crate::tasks) fn with_round_input(&self, mut task: LiveTask) -> LiveTask {
+        if let Some(RoundInput { input, headers }) = self.workflows.round_inputs.get(&task.id).cloned() {
+            Arc::make_mut(&mut task.spec).payload = input;
+            task.options = Options { headers, ..task.options.unpack() }.into();
+        }
+        task
+    }
+
+    /// Lets the task that repeats a member go on with the input of its last round.
+    pub(super) fn pass_round_input(&mut self, from: TaskId, to: TaskId) {
+        if let Some(input) = self.workflows.round_inputs.get(&from).cloned() {
+            self.workflows.round_inputs.insert(&to, input);
+        }
     }
 
     /// Removes the steps of a task with their undo tasks and their jobs, except for the untaken signals.
@@ -82,12 +155,11 @@ impl Tasks {
     }
 }
 
-impl Record {
-    /// Refuses another input for a member, which its job recognises by its input. Also refuses one for a command,
-    /// because only an operator may choose a command, and any submitter may send a remedy.
-    pub(super) fn check_new_input(&self, input: &Bytes) -> Result<(), Refused> {
-        let is_same = self.spec().payload == *input;
-        require(is_same || self.options.job().is_none(), RefusalCode::MEMBER_INPUT, 0)?;
-        require(is_same || self.spec().kind != EXEC, RefusalCode::UNFIT_REMEDY, 0)
+impl Row for RoundInput {
+    type Key = TaskId;
+    const TAG: Tag = Tag::RoundInput;
+
+    fn weight(&self, _: &TaskId) -> u64 {
+        PLAN_BYTES + (self.input.len() + header_bytes(&self.headers)) as u64
     }
 }

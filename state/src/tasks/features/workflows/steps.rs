@@ -32,6 +32,19 @@ pub(super) struct Target<'a> {
     pub(super) allowance: Allowance<'a>,
 }
 
+/// The end of a step's code, as an attempt reports it.
+struct Ending {
+    outcome: StepOutcome,
+    error_detail: Option<String>,
+    is_patch: bool,
+}
+
+impl From<StepOutcome> for Ending {
+    fn from(outcome: StepOutcome) -> Self {
+        Self { outcome, error_detail: None, is_patch: false }
+    }
+}
+
 impl Target<'_> {
     /// Refuses a growth by so many bytes, unless it has room.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refused> {
@@ -62,16 +75,21 @@ impl State {
             StepAction::Undo { fence, by } => tasks.begin_undoable(target, *fence, by, step.time),
             StepAction::Store { fence, value, effects, took } => {
                 let outcome = StepOutcome::Value(value.clone());
-                tasks.store_step(target, (*fence, *took), (outcome, None), (effects, &mut metadata), step)
+                tasks.store_step(target, (*fence, *took), outcome.into(), (effects, &mut metadata), step)
+            }
+            StepAction::Patch { fence, value } => {
+                let ending = Ending { is_patch: true, ..StepOutcome::Value(value.clone()).into() };
+                tasks.store_step(target, (*fence, Duration::ZERO), ending, (&[], &mut metadata), step)
             }
             StepAction::Fail { fence, message, took } => {
                 let outcome = StepOutcome::Error(kept_text(message));
-                tasks.store_step(target, (*fence, *took), (outcome, None), (&[], &mut metadata), step)
+                tasks.store_step(target, (*fence, *took), outcome.into(), (&[], &mut metadata), step)
             }
             StepAction::FailWithDetail { fence, message, detail, took } => {
                 check_size(detail.len(), MAX_ERROR_DETAIL)?;
-                let outcome = (StepOutcome::Error(kept_text(message)), Some(detail.clone()));
-                tasks.store_step(target, (*fence, *took), outcome, (&[], &mut metadata), step)
+                let ending =
+                    Ending { error_detail: Some(detail.clone()), ..StepOutcome::Error(kept_text(message)).into() };
+                tasks.store_step(target, (*fence, *took), ending, (&[], &mut metadata), step)
             }
             StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
             &StepAction::Sleep { fence, until } => tasks.begin_wait(target, fence, (StepKind::Sleep, &[]), until, step),
@@ -135,7 +153,7 @@ impl Tasks {
         &mut self,
         target: Target<'_>,
         (fence, took): (Fence, Duration),
-        (outcome, error_detail): (StepOutcome, Option<String>),
+        Ending { outcome, error_detail, is_patch }: Ending,
         (effects, metadata): (&[TaskEffect], &mut Metadata<'_>),
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
@@ -149,7 +167,7 @@ impl Tasks {
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
         (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
         stored.record.end(outcome, step.time);
-        stored.until = None;
+        (stored.until, stored.record.is_patch) = (None, is_patch);
         if self.version >= Version::V9 {
             stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
         }
@@ -157,6 +175,7 @@ impl Tasks {
         check_result(&[], effects).map_err(Refused::Invalid)?;
         metadata.perform(effects, step)?;
         self.workflows.put(target.task, stored);
+        self.number_end(target.task, target.name);
         self.note_steps(target.task, true);
         Ok(())
     }

@@ -34,7 +34,7 @@ impl Tasks {
         let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
         let mut stored = self.reach(target, if is_skipped { StepKind::Sleep } else { kind })?;
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
-            return Ok(());
+            return self.change_sources(target, stored, of, step.time);
         }
         let until = Moment::of(until, step.time);
         let end = self.plans.cluster_time(until);
@@ -53,6 +53,7 @@ impl Tasks {
             stored.record.end(StepOutcome::Elapsed, step.time);
         }
         self.workflows.put(target.task, stored);
+        self.number_end(target.task, target.name);
         self.note_steps(target.task, true);
         self.offer(target.task, target.name, step);
         Ok(())
@@ -84,7 +85,9 @@ impl Tasks {
                 require(known.is_none() && !self.is_due(&stored, step.time), RefusalCode::SIGNAL_LATE, 0)?;
             }
         }
-        self.end_wait_for_client(target, stored, outcome, step)
+        self.end_wait_for_client(target, stored, outcome, step)?;
+        self.wake_racer(target.task, step);
+        Ok(())
     }
 
     pub(super) fn skip(&mut self, target: Target<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
@@ -133,6 +136,7 @@ impl Tasks {
 
     /// Tells the races and the sleeping task that a step has ended.
     pub(super) fn on_wait_ended(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+        self.number_end(task, name);
         self.offer(task, name, step);
         self.wake(task, name, step);
     }

@@ -1,4 +1,4 @@
-//! Tests of the steps of tasks (W1 to W22). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W25). Golden scripts show the rules, and these tests have their edges.
 
 mod archive;
 mod child_keys;
@@ -8,10 +8,12 @@ mod events;
 mod inherited;
 mod limits;
 mod lists;
+mod order;
 mod random;
 mod replays;
 mod restarts;
 mod serial_runs;
+mod starters;
 mod waits;
 
 use super::deadlocks::{limited, under};

@@ -66,6 +66,12 @@ fn draw_order(world: &World, id: TaskId, dice: &mut Dice) -> Operation {
         0 => Operation::Cancel { task: id, reason: String::new() },
         1 if id.0.is_multiple_of(2) => Operation::Erase(vec![id]),
         1 => Operation::ForgetTasks(vec![id]),
+        2 if id.0.is_multiple_of(2) => {
+            let mut task = draw_task(dice);
+            task.spec.once_key = Some(format!("user-{}", dice.below(2)));
+            let (name, signal) = (draw_name(dice).into(), dice.below(9).to_string());
+            Operation::SignalWithStart(Box::new(state::SignalWithStart::new(task, name, signal, "value".into())))
+        }
         2 => step(draw_name(dice), StepAction::Skip),
         3 => step(draw_name(dice), StepAction::Signal(draw_name(dice).into())),
         4..=5 => step(draw_name(dice), sending(dice.below(4), "yes")),

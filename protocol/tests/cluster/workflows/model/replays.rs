@@ -1,0 +1,68 @@
+//! The steps and the signals that a replay takes over (W9).
+
+use protocol::TaskId;
+use protocol::state::{StepKind, StepOutcome, StepRecord, TaskStage};
+
+use super::{Step, Task};
+
+impl Task {
+    /// Returns the replay of this task, which has this id and these records. The children pass to the replay.
+    pub fn replay(&mut self, id: TaskId, records: &[StepRecord], from_step: Option<&str>, kept: &[String]) -> Self {
+        let mut replay = Self { entity: self.entity.clone(), ..Self::default() };
+        if matches!(self.end, None | Some(TaskStage::Done)) {
+            return replay;
+        }
+        if !self.steps.values().any(|step| step.has_undo) {
+            (replay.resumes, replay.restarts) = (self.resumes.or(Some(id)), self.restarts);
+        }
+        let is_first = |name: &String| Some(name.as_str()) == from_step || self.steps[name].has_undo;
+        let is_repeated = |name: &&String| self.steps[*name].has_begun && !(kept.contains(name) && self.stands(name));
+        let repeated = Vec::from_iter(self.path.iter().skip_while(|name| !is_first(name)).filter(is_repeated).cloned());
+        replay.sent.clone_from(&self.sent);
+        repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
+        for name in self.path.clone().into_iter().filter(|name| !repeated.contains(name)) {
+            let is_built_on = self.steps[&name].is_taken_over || self.is_followed(&name, records);
+            let is_decision = is_built_on && !self.blamed.contains(&name);
+            let step = self.steps.get_mut(&name).expect("the path names steps");
+            if step.is_kept(is_decision) && step.taken_by.as_ref().is_none_or(|wait| !repeated.contains(wait)) {
+                replay.path.push(name.clone());
+                let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
+                let (number, is_taken_over) = (replay.path.len() as u32, step.has_begun);
+                replay.steps.insert(name, Step { number, total, children, is_taken_over, ..step.clone() });
+            }
+        }
+        replay
+    }
+
+    /// Returns true if a later step began after the end of this one, or has stored a value after it.
+    fn is_followed(&self, name: &str, records: &[StepRecord]) -> bool {
+        let record = |name: &str| records.iter().find(|record| record.name == name).expect("the state has the step");
+        let (own, later) = (record(name), self.path.iter().skip_while(|it| *it != name).skip(1));
+        later.map(|name| record(name)).any(|later| {
+            let has_value = later.kind == StepKind::Run && matches!(later.outcome, Some(StepOutcome::Value(_)));
+            later.began.is_some() && (later.began >= own.ended || (has_value && later.end_order > own.end_order))
+        })
+    }
+
+    /// Returns true if an operator may keep a step.
+    fn stands(&self, name: &str) -> bool {
+        let step = &self.steps[name];
+        let is_won_by_step =
+            step.winner.as_ref().and_then(|it| self.steps.get(it)).is_some_and(|it| it.kind != StepKind::Signal);
+        let has_worked = matches!(step.outcome, Some(StepOutcome::Value(_) | StepOutcome::Joined { failed: 0 }));
+        has_worked && !step.has_undo && !is_won_by_step
+    }
+}
+
+impl Step {
+    fn is_kept(&self, is_decision: bool) -> bool {
+        match self.outcome {
+            None => false,
+            Some(StepOutcome::Value(_)) => true,
+            Some(StepOutcome::Joined { failed }) => {
+                self.total.is_some() && (failed == 0 || (is_decision && !self.is_cut_short))
+            }
+            Some(_) => self.kind == StepKind::Sleep || is_decision,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The order in which the steps of a task end (W23), and the query for the steps that a worker lacks.
+//!
+//! Workers hand outcomes to a handler in this order, so every attempt sees parallel branches finish in the same way.
+//! The order also divides the steps into those that a worker has read and those that are new to it.
+//!
+//! # Invariants
+//!
+//! * A step gets its number in the entry after which an attempt has reached it and it has an outcome. The number is
+//!   greater than all others of the task.
+//! * A step is left out of an answer only if the worker has read exactly its present record.
+
+use serde::{Deserialize, Serialize};
+
+use super::bounds::MAX_INLINE_CHILD;
+use super::records::StoredStep;
+use super::{StepPage, StepQuery, StepRecord, Workflows};
+use crate::Refused;
+use crate::digest::{Tag, fingerprint};
+use crate::tasks::Tasks;
+use crate::types::TaskId;
+use crate::version::Version;
+
+/// The ended steps that a worker has read. The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StepCursor {
+    /// The greatest [`StepRecord::end_order`] among them.
+    last_end: u32,
+    /// The hash of their records. A restart, a remedy or a restore changes it, so the worker then reads all steps.
+    digest: u64,
+}
+
+/// The answer to [`Query::NewSteps`](crate::Query::NewSteps).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NewSteps {
+    /// The steps, with their [small children](StepRecord::small_children).
+    pub page: StepPage,
+    /// True if the steps of the query's cursor are unchanged, and are left out.
+    pub is_partial: bool,
+    /// The cursor for the next read. If there are several pages, that of the first one counts.
+    pub cursor: StepCursor,
+}
+
+impl Tasks {
+    /// Gives a step the next number, if an attempt has reached it, it has ended, and it has no number.
+    pub(super) fn number_end(&mut self, task: TaskId, name: &str) {
+        let is_due = |step: &StepRecord| step.end_order == 0 && step.began.is_some() && step.outcome.is_some();
+        if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
+            let next = self.workflows.last_end(task).saturating_add(1);
+            self.workflows.edit(task, name, |stored| stored.record.end_order = next);
+        }
+    }
+
+    pub(crate) fn query_new_steps(&self, query: &StepQuery, known: StepCursor) -> Result<NewSteps, Refused> {
+        let (present, cursor) = self.workflows.cursors(query.task, known.last_end);
+        let is_partial = known.last_end > 0 && present == known;
+        let is_new = |stored: &StoredStep| !is_partial || !(1..=known.last_end).contains(&stored.record.end_order);
+        let page = self.page_of_steps(query, is_new, |record| self.with_small_children(record, query))?;
+        Ok(NewSteps { page, is_partial, cursor })
+    }
+
+    fn with_small_children(&self, mut record: StepRecord, query: &StepQuery) -> StepRecord {
+        if let Some(children) = record.children.as_ref().filter(|_| query.with_values && record.outcome.is_some()) {
+            record.small_children = self.small_members(children.job, MAX_INLINE_CHILD).unwrap_or_default();
+        }
+        record
+    }
+}
+
+impl Workflows {
+    fn last_end(&self, task: TaskId) -> u32 {
+        self.steps_after(task, "").map(|stored| stored.record.end_order).max().unwrap_or(0)
+    }
+
+    /// Returns the cursor of the steps up to this number, and the cursor of all numbered steps.
+    fn cursors(&self, task: TaskId, last_end: u32) -> (StepCursor, StepCursor) {
+        let (mut known, mut all) = (StepCursor::default(), StepCursor::default());
+        for stored in self.steps_after(task, "").filter(|stored| stored.record.end_order > 0) {
+            let (order, hash) = (stored.record.end_order, fingerprint(Tag::Step, stored));
+            all.add(order, hash);
+            if order <= last_end {
+                known.add(order, hash);
+            }
+        }
+        (known, all)
+    }
+}
+
+impl StepCursor {
+    fn add(&mut self, end_order: u32, hash: u64) {
+        (self.last_end, self.digest) = (self.last_end.max(end_order), self.digest.wrapping_add(hash));
+    }
+
+    /// Reads the text that [`Display`](std::fmt::Display) writes. `0` is the default.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (last_end, digest) = text.split_once('-').unwrap_or((text, "0"));
+        Some(Self { last_end: last_end.parse().ok()?, digest: u64::from_str_radix(digest, 16).ok()? })
+    }
+}
+
+impl std::fmt::Display for StepCursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{:x}", self.last_end, self.digest)
+    }
+}

@@ -1,0 +1,253 @@
+//! Signal-with-start: one request queues a signal in the unfinished task of a key, or starts that task (W24).
+//!
+//! A task that such a request has reached has a **starter**: the definition from the last request. If the task returns
+//! its result while signals are queued, the state starts the next task from the starter, and moves the signals there.
+//!
+//! A started task is found by its key, like a replay, but does not hold that key. So its steps have keys of their own,
+//! and other systems do not take its work for a repetition of an earlier task's.
+//!
+//! # Invariants
+//!
+//! * A request starts a task only if the newest task of its key has finished.
+//! * A queued signal belongs to one task that can still receive it, or to one that an operator is told about: a dead
+//!   task keeps its signals for its replay, and those of a done task are [reported](super::undelivered).
+//! * A task is followed by another one only if it has taken a signal or got a new one, so a chain of tasks ends.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Resumed;
+use super::bounds::MAX_QUEUED_SIGNALS;
+use super::inbox::QueuedSignal;
+use super::steps::Target;
+use crate::answer::require;
+use crate::bounds::{Quota, full};
+use crate::digest::Tag;
+use crate::mutants::{Bug, is_on};
+use crate::table::Row;
+use crate::tasks::Tasks;
+use crate::tasks::definition::owners::Owner;
+use crate::tasks::features::jobs::Allowance;
+use crate::tasks::features::undo;
+use crate::types::TaskId;
+use crate::{
+    Answer, ClusterChange, Delivery, Options, Pauses, Refusal, RefusalCode, Refused, State, Step, Submitted,
+    TaskDefinition, TaskSpec, TaskStage,
+};
+
+/// A signal for the unfinished task with a key, and the task to start if there is none.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SignalWithStart {
+    /// The task. It has a once key, and waits for no other task.
+    pub task: TaskDefinition,
+    /// The name of the signal.
+    pub name: String,
+    /// The text by which a repetition is recognised, of 1 to 128 bytes.
+    pub id: String,
+    /// The value.
+    pub value: Bytes,
+}
+
+/// The task that follows one that finishes with queued signals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Starter {
+    next: Arc<TaskDefinition>,
+    /// The next number of the owner's queue when the state started the owner, or zero.
+    first_number: u64,
+}
+
+impl SignalWithStart {
+    /// Returns the request.
+    #[must_use]
+    pub fn new(task: TaskDefinition, name: String, id: String, value: Bytes) -> Self {
+        Self { task, name, id, value }
+    }
+
+    /// Returns an upper bound of the encoded size, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        30 + self.task.size() + self.name.len() + self.id.len() + self.value.len()
+    }
+}
+
+impl State {
+    /// Executes a client's signal-with-start.
+    pub(crate) fn signal_with_start(
+        &mut self,
+        request: &SignalWithStart,
+        changes: &mut Vec<ClusterChange>,
+    ) -> Result<Answer, Refused> {
+        let (SignalWithStart { name, id, value, .. }, key) = (request, check(&request.task)?);
+        let signal = QueuedSignal::new(name, id, value, self.time)?;
+        let starter = Starter::new(request.task.clone().lifted());
+        let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
+        if let Some((task, stage)) = newest {
+            require(self.tasks.is_of_kind(task, &request.task.spec.kind), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
+            let found = Answer::Submitted(vec![Submitted { task, fresh: false }]);
+            if self.tasks.workflows.inbox.knows(task, &signal) {
+                return Ok(found);
+            }
+            if !stage.is_final() {
+                let pauses = &Pauses::default();
+                let allowance = self.allowance_for_steps(Quota(self.quota.with_results()), pauses);
+                let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+                return self
+                    .tasks
+                    .send_with_starter(Target { task, name, allowance }, request, starter, step)
+                    .map(|()| found);
+            }
+        }
+        let ceilings = self.prefix_quotas.beside(&self.keys);
+        let allowance =
+            Allowance { ceilings, ..Allowance::new(self.quota, self.bytes(), self.share_of_tasks(), &self.pauses) };
+        let previous = newest.map(|(task, _)| task);
+        self.tasks.check_start(&starter, previous, &signal, allowance)?;
+        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        let task = self.tasks.start(starter, previous, Some(signal), step);
+        Ok(Answer::Submitted(vec![Submitted { task, fresh: true }]))
+    }
+}
+
+impl Tasks {
+    /// Starts the next task of a key, if this one has just returned its result and has signals for it.
+    pub(in crate::tasks) fn pass_on_signals(&mut self, done: TaskId, step: &mut Step<'_>) {
+        let (workflows, starter) = (&self.workflows, self.workflows.starters.get(&done).cloned());
+        let has_work = |starter: &Starter| {
+            let is_rivalled = self.rival_of(done).is_some();
+            workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !is_rivalled
+        };
+        if let Some(starter) = starter.filter(|starter| has_work(starter) && !is_on(Bug::EndDropsSignals)) {
+            self.start(starter, Some(done), None, step);
+        }
+        self.workflows.forget_inputs(done);
+        self.review_undelivered(done);
+    }
+
+    /// Returns the unfinished task that has the key of an ended one and is not its replay, if signals start either.
+    pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
+        let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
+        let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
+        let is_rival = self.is_unfinished(newest) && self.lineages.on_from(ended).all(|task| task != newest);
+        (is_rival && (starters.contains_key(&ended) || starters.contains_key(&newest))).then_some(newest)
+    }
+
+    /// Returns the unfinished task that a signal has started for this key.
+    pub(in crate::tasks) fn started_with_key(&self, key: &str) -> Option<TaskId> {
+        let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
+        self.newest_with_key(key).filter(|task| starters.contains_key(task) && self.is_unfinished(*task))
+    }
+
+    /// Returns the newest task of this key, if a signal has started it.
+    pub(in crate::tasks) fn last_started(&self, key: &str) -> Option<TaskId> {
+        let is_own_origin = |task: &TaskId| {
+            let origin = self.records.get(task).and_then(|stored| stored.record().options().origin);
+            origin.is_some_and(|origin| origin.task == *task)
+        };
+        self.newest_with_key(key).filter(is_own_origin)
+    }
+
+    /// Gives a replay the starter of its original.
+    pub(super) fn pass_starter(&mut self, from: TaskId, to: TaskId) {
+        if let Some(starter) = self.workflows.starters.get(&from).cloned() {
+            self.workflows.starters.insert(&to, Starter { first_number: 0, ..starter });
+        }
+    }
+
+    fn is_unfinished(&self, task: TaskId) -> bool {
+        self.stage(task).is_some_and(|stage| !stage.is_final())
+    }
+
+    fn send_with_starter(
+        &mut self,
+        target: Target<'_>,
+        request: &SignalWithStart,
+        starter: Starter,
+        step: &mut Step<'_>,
+    ) -> Result<(), Refused> {
+        let known = self.workflows.starters.get(&target.task).map_or(0, |known| known.weight(&target.task));
+        target.check_room(starter.weight(&target.task).saturating_sub(known) as usize)?;
+        self.send(target, &request.id, &request.value, step)?;
+        self.workflows.starters.insert(&target.task, starter);
+        Ok(())
+    }
+
+    /// Refuses a task that a submission could not record, or for whose signals there is no room.
+    fn check_start(
+        &self,
+        starter: &Starter,
+        previous: Option<TaskId>,
+        signal: &QueuedSignal,
+        allowance: Allowance<'_>,
+    ) -> Result<(), Refused> {
+        let moved = previous.filter(|task| self.is_done(*task)).map_or(0, |task| self.workflows.inbox.queued(task));
+        require((moved as usize) < MAX_QUEUED_SIGNALS, RefusalCode::MANY_SIGNALS, 0)?;
+        let task = TaskDefinition { spec: starter.spec_without_key(), ..TaskDefinition::clone(&starter.next) };
+        let rows = starter.weight(&TaskId(0)) + signal.size() as u64;
+        let room = allowance.quota.left(allowance.taken).checked_sub(rows).ok_or_else(full)?;
+        self.check_ceiling(&task, allowance.ceilings)?;
+        self.check_one(task, allowance.pauses, room, allowance.share.with(rows))
+    }
+
+    /// Records the task of a starter, with the signals that a done predecessor has left.
+    fn start(
+        &mut self,
+        starter: Starter,
+        previous: Option<TaskId>,
+        signal: Option<QueuedSignal>,
+        step: &mut Step<'_>,
+    ) -> TaskId {
+        let TaskDefinition { spec, plan, options } = &*starter.next;
+        let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
+        let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
+        let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);
+        match previous.map(|task| (task, self.stage(task))) {
+            Some((done, Some(TaskStage::Done))) => {
+                self.workflows.inbox.pass_on(done, id);
+                self.review_undelivered(done);
+            }
+            Some((dead, _)) => self.workflows.inbox.copy_ids(dead, id),
+            None => {}
+        }
+        signal.into_iter().for_each(|signal| self.workflows.inbox.push(id, signal));
+        let first_number = self.workflows.inbox.next_number(id);
+        self.workflows.starters.insert(&id, Starter { first_number, ..starter });
+        id
+    }
+}
+
+impl Starter {
+    /// Keeps the options of the work and the trace. The task outlives the session and the attempt that have sent it.
+    fn new(mut next: TaskDefinition) -> Self {
+        let (trace, trace_state) = (next.options.trace.take(), next.options.trace_state.take());
+        next.options = Options { trace, trace_state, ..next.options.up_to(Owner::Work) };
+        Self { next: Arc::new(next), first_number: 0 }
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        check(&self.next).is_ok()
+    }
+
+    fn spec_without_key(&self) -> TaskSpec {
+        TaskSpec { once_key: None, ..self.next.spec.clone() }
+    }
+}
+
+impl Row for Starter {
+    type Key = TaskId;
+    const TAG: Tag = Tag::Starter;
+
+    /// It counts for as much as its task, so the state can start that without asking the quota.
+    fn weight(&self, _: &TaskId) -> u64 {
+        undo::weight(&self.next)
+    }
+}
+
+/// Returns the key of a task that a signal can start, or refuses the task.
+fn check(task: &TaskDefinition) -> Result<&str, Refused> {
+    task.check()?;
+    require(task.spec.delivery != Delivery::AtMostOnce, RefusalCode::WAITING_ONCE, 0)?;
+    let key = task.spec.once_key.as_deref().filter(|_| task.plan.after.is_empty());
+    key.ok_or_else(|| Refusal::new(RefusalCode::UNSTARTABLE).into())
+}

@@ -1,0 +1,51 @@
+//! Tests of signals that start tasks, beside plain submissions with the same key (W24).
+
+use state::SignalWithStart;
+
+use super::*;
+
+fn keyed(kind: &str) -> TaskSpec {
+    TaskSpec { kind: kind.into(), once_key: Some("ada".into()), ..task() }
+}
+
+fn send(world: &mut World, spec: TaskSpec, id: &str) -> Answer {
+    let request = SignalWithStart::new(spec.into(), "item".into(), id.into(), "tea".into());
+    world.client(Operation::SignalWithStart(Box::new(request)))
+}
+
+fn only(answer: Answer) -> (TaskId, bool) {
+    let submitted = Vec::<Submitted>::try_from(answer).unwrap()[0];
+    (submitted.task, submitted.fresh)
+}
+
+#[test]
+fn a_submission_and_a_signal_find_the_task_that_the_other_has_started() {
+    let (mut world, spec) = (limited(), keyed(&task().kind));
+    let (first, _) = only(world.client(Operation::Submit(vec![spec.clone()])));
+    assert_eq!(only(send(&mut world, spec.clone(), "1")), (first, false));
+
+    let live = world.grant_next(first);
+    let (_, fence) = world.begin_round(live, "a later round");
+    world.finish(first, fence, Outcome::done(""));
+    let second = world.submitted()[0];
+    assert_eq!(world.input_of(second), spec.payload, "the next task begins with the input of the request");
+    assert_eq!(only(send(&mut world, spec.clone(), "2")), (second, false));
+
+    world.pass(2 * spec.keep);
+    assert_eq!(only(world.client(Operation::Submit(vec![spec]))), (second, false));
+}
+
+#[test]
+fn a_refused_signal_starts_nothing() {
+    let mut world = limited();
+    let refused = |answer: Answer| matches!(answer, Answer::Refused(_));
+    assert!(refused(send(&mut world, task(), "1")), "it has no key");
+    assert!(refused(send(&mut world, keyed("cart"), "")), "the id is invalid");
+    let once = TaskSpec { delivery: Delivery::AtMostOnce, retries: 0, ..keyed("cart") };
+    assert!(refused(send(&mut world, once, "1")), "it could never wait");
+    assert_eq!(world.state.parts().tasks.page(TaskId(0), 10), []);
+
+    let (cart, _) = only(send(&mut world, keyed("cart"), "1"));
+    assert!(refused(send(&mut world, keyed("carts"), "2")), "the key has another kind");
+    assert_eq!(world.details(cart).queued_signals, 1);
+}
