@@ -237,10 +237,12 @@ class Call(Generic[R_co]):
 
     def submit(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
         """Submit a task through :func:`tenure.default_client`, with the options of :meth:`tenure.Client.submit`."""
+        check_options(options, SubmitOptions)
         return DefaultClients.blocking().submit(self, **options)
 
     async def submit_async(self, **options: Unpack[SubmitOptions]) -> Task[R_co]:
         """Submit a task like :meth:`submit`, without blocking the event loop."""
+        check_options(options, SubmitOptions)
         return await DefaultClients.for_async().submit(self, **options)
 
 

@@ -57,6 +57,10 @@ class WithCluster(SharedCluster):
         task = greet.with_args("ann").submit(key=self.name)
         assert tenure.Call("greet", ["bob"]).submit(key=self.name).id == task.id
 
+    def test_an_unknown_option_is_refused_with_the_known_ones(self):
+        with self.assertRaisesRegex(TypeError, "`countdown` is not an option; use one of .*start"):
+            greet.with_args("ann").submit(countdown=3)
+
     def test_a_signal_needs_no_value(self):
         task = await_go.delay()
         task.signal("go")

@@ -6,7 +6,9 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
 import unittest
+from pathlib import Path
 from typing import Any
 
 from real_cluster import RealCluster
@@ -131,6 +133,28 @@ class Command(RealCluster):
 
         assert forwarded("--queue", "mail") == "tenure_worker --processes auto --queue mail 127.0.0.1:1"
         assert forwarded("--slots=8") == "tenure_worker --slots=8 127.0.0.1:1"
+
+
+class Slips(unittest.TestCase):
+    def refusal(self, *words: str) -> str:
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "app.py").write_text("import app_settings")
+            ended = subprocess.run([sys.executable, "-m", *words], cwd=folder, capture_output=True, text=True)
+        assert ended.returncode == 1
+        return ended.stderr
+
+    def test_a_wrong_name_gets_one_line(self) -> None:
+        for words, expected in (
+            (("tenure._worker", "status", "--slots=1"), "there is no module `status` in "),
+            (("tenure._worker", "app:celery", "--slots=1"), "`app:celery` is not the name of a module"),
+            (("tenure", "deploy-schedules", "shop.tasks"), "there is no module `shop.tasks` in "),
+        ):
+            [line] = self.refusal(*words).splitlines()
+            assert expected in line
+
+    def test_a_missing_import_of_a_module_keeps_its_traceback(self) -> None:
+        said = self.refusal("tenure._worker", "app", "--slots=1")
+        assert 'app.py", line 1' in said and "No module named 'app_settings'" in said
 
 
 class Threads(unittest.TestCase):

@@ -121,7 +121,7 @@ def _main_source() -> str:
 
 def _import(name: str) -> ModuleType:
     if not name.endswith(".py"):
-        return importlib.import_module(name)
+        return _import_by_name(name)
     if not os.path.isfile(name):
         raise Unusable(f"there is no file {name}")
     folder, file = os.path.split(os.path.abspath(name))
@@ -131,3 +131,19 @@ def _import(name: str) -> ModuleType:
     if os.path.realpath(imported) != os.path.realpath(name):
         raise Unusable(f"{name} has the same name as {imported}; rename it, or give it as package.module")
     return module
+
+
+def _import_by_name(name: str) -> ModuleType:
+    if not name or name.startswith(".") or "/" in name or ":" in name:
+        raise Unusable(f"`{name}` is not the name of a module; {EXAMPLES}")
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        # If the module exists and one of its imports fails, only the traceback shows where.
+        if not f"{name}.".startswith(f"{error.name}."):
+            raise
+        where = f"in {os.getcwd()}, or among the packages of {sys.executable}"
+        raise Unusable(f"there is no module `{name}` {where}; {EXAMPLES}") from None
+
+
+EXAMPLES = "name a module such as `shop.tasks`, or a file such as `jobs.py`"
