@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import warnings
 from collections.abc import Generator, Iterable, Iterator, Mapping
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Generic
 
 from ._base.text import json_text, printable
@@ -29,6 +29,7 @@ from ._submission.released import planned as planned
 from ._submission.released import running as running
 from ._submission.replays import warning_of_repeats
 from ._submission.signals import describe_signal
+from ._submission.unserved import Unserved
 from .attempts import Wait
 from .batch.outputs import pieces
 from .errors import Conflict
@@ -196,7 +197,8 @@ class Task(Generic[R_co]):
 
         Raises :class:`TaskFailed` if the task has no result, :class:`TimeoutError` after ``timeout`` seconds, and
         :class:`Conflict` if the task's ``key`` belongs to another function. If you call this inside a task, the calling
-        task lends its slot to other tasks while it waits.
+        task lends its slot to other tasks while it waits. If no worker can run the task, this logs a warning after a
+        few seconds, and keeps waiting.
         """
         self._warn_in_loop("result_async()")
         with Wait(self.id):
@@ -232,7 +234,15 @@ class Task(Generic[R_co]):
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield the status of the task when it has ended."""
         self._check_kind()
-        view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", itemgetter("is_final"), end_of(timeout))
+        unserved, awaited = Unserved(), {"": self.id}
+        unserved.check(self._http, awaited)  # The first check sends no request.
+
+        def has_ended(view: Mapping[str, Any]) -> bool:
+            if unserved.is_due() and state_of(view) == "waiting":
+                unserved.check(self._http, awaited)
+            return bool(view["is_final"])
+
+        view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", has_ended, end_of(timeout))
         check_kind(view, self._of.kind if self._of else None)
         if not view["is_final"]:
             raise TimeoutError(f"task {self.id} is still {state_of(view)}{_obstacle(view)}")

@@ -1,8 +1,9 @@
-"""The development loop: changed files, and an executor without a worker."""
+"""The development loop: changed files, and callers without a worker."""
 
 from __future__ import annotations
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from real_cluster import RealCluster
@@ -95,5 +96,18 @@ class Changes(RealCluster):
             finally:
                 self.worker()
             assert [future.result(60) for future in futures] == [116] * 3
+        [warning] = logs.output
+        assert "`tax`" in warning and "tenure worker MODULE" in warning
+
+    def test_a_wait_for_a_result_says_once_that_no_worker_runs_its_task(self) -> None:
+        self.stack.enter_context(mock.patch.object(unserved, "INTERVAL", 0.05))
+        self.stack.enter_context(mock.patch("tenure._http.polling.WAIT", 0.05))
+        with self.assertLogs("tenure") as logs, ThreadPoolExecutor() as threads:
+            waiting = threads.submit(self.client.submit("tax").result, 120)
+            try:
+                self.until(lambda: logs.output)
+            finally:
+                self.worker()
+            assert waiting.result() == 116
         [warning] = logs.output
         assert "`tax`" in warning and "tenure worker MODULE" in warning

@@ -1,4 +1,4 @@
-"""The warning about tasks that no worker can run. Their futures would otherwise wait without a word."""
+"""The warning about tasks that no worker can run. Their callers would otherwise wait without a word."""
 
 from __future__ import annotations
 
