@@ -1,4 +1,4 @@
-"""Calls that mypy and pyright must accept or refuse. mypy reports each ``ignore`` that hides no error.
+"""Calls that mypy and pyright must accept or refuse. Both report each ``ignore`` that hides no error.
 
 This file does not run.
 """
@@ -29,6 +29,10 @@ async def fetch(page: int) -> str:
 @tenure.task
 def label(number: int, *, text: str) -> int:
     return number
+
+
+@tenure.task
+def notify(fields: dict[str, object], weights: list[float]) -> None: ...
 
 
 async def without_a_client() -> None:
@@ -80,7 +84,10 @@ def with_a_client(client: tenure.Client) -> None:
     client.schedule("nightly", resize, "a.png", cron="0 2 * * *")
     client.schedule("nightly", label, 1, text="x", every=60, retries=1)
     client.schedule("nightly", fetch, page=1, every=60)
-    client.schedule("nightly", resize, 1, cron="0 2 * * *")  # type: ignore
+    client.submit(notify, {"a": 1}, [1], key="a")
+    client.schedule("nightly", notify, {"a": 1}, [1], every=60)
+    client.schedule("nightly", resize.with_args(1), every=60)  # type: ignore
+    client.schedule("nightly", resize.with_args("a.png"), every="60")  # type: ignore
     client.map(fetch, ["1"])  # type: ignore
     resize.with_args(1)  # type: ignore
 
@@ -113,6 +120,7 @@ async def in_async_code(client: tenure.AsyncClient) -> None:
     assert_type(await client.result("t1", of=resize), bytes)
     assert_type(await client.submit(label, 1, text="x", retries=3), tenure.Task[Any])
     await client.submit(fetch, "1")  # type: ignore
+    await client.schedule("nightly", notify, {"a": 1}, [1], every=60)
     assert_type(await client.job("a").wait(), tenure.JobStatus)
     await client.job("a").add(fetch, ["1"])  # type: ignore
 

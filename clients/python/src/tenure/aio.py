@@ -39,10 +39,8 @@ from .submitted import _ABSENT, Task
 from .tasks import Call
 
 if TYPE_CHECKING:
-    from typing_extensions import Concatenate, Self, TypeVarTuple, Unpack
+    from typing_extensions import Self, Unpack
 
-    Ts = TypeVarTuple("Ts")
-A = TypeVar("A")
 T = TypeVar("T")
 
 
@@ -265,19 +263,9 @@ class AsyncClient:
     ) -> Schedule: ...
 
     @overload
-    async def schedule(
-        self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
-    ) -> Schedule: ...
+    async def schedule(self, name: str, kind: Callable[..., object], /, *args: Any, **named: Any) -> Schedule: ...
 
-    @overload
-    async def schedule(
-        self, name: str, kind: Callable[Concatenate[A, ...], object], first: A, /, *args: Any, **named: Any
-    ) -> Schedule: ...
-
-    @overload
-    async def schedule(self, name: str, kind: Callable[..., object], /, **named: Any) -> Schedule: ...
-
-    @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
+    @takes("name", "kind", options=ScheduleOptions)
     async def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Add or replace a schedule, as :meth:`tenure.Client.schedule` does."""
         return await self._call(self._client.schedule, *args, **named)

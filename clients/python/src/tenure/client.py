@@ -45,9 +45,8 @@ from .submitted import Task
 from .tasks import Call, as_task
 
 if TYPE_CHECKING:
-    from typing_extensions import Concatenate, Self, TypeVarTuple, Unpack
+    from typing_extensions import Self, Unpack
 
-    Ts = TypeVarTuple("Ts")
 A = TypeVar("A")
 T = TypeVar("T")
 
@@ -217,19 +216,9 @@ class Client:
     ) -> Schedule: ...
 
     @overload
-    def schedule(
-        self, name: str, kind: Callable[[Unpack[Ts]], object], /, *args: Unpack[Ts], **options: Unpack[ScheduleOptions]
-    ) -> Schedule: ...
+    def schedule(self, name: str, kind: Callable[..., object], /, *args: Any, **named: Any) -> Schedule: ...
 
-    @overload
-    def schedule(
-        self, name: str, kind: Callable[Concatenate[A, ...], object], first: A, /, *args: Any, **named: Any
-    ) -> Schedule: ...
-
-    @overload
-    def schedule(self, name: str, kind: Callable[..., object], /, **named: Any) -> Schedule: ...
-
-    @takes("name", "kind", options=ScheduleOptions)  # type: ignore[misc]
+    @takes("name", "kind", options=ScheduleOptions)
     def schedule(self, *args: Any, **named: Any) -> Schedule:
         """Add a schedule that submits a task repeatedly. It replaces any schedule with the same name.
 
