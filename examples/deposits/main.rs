@@ -58,7 +58,7 @@ async fn book(cx: &TaskCx, deposit: u64) -> anyhow::Result<()> {
     // An earlier attempt of this task may have booked the deposit before its node failed.
     let is_booked = booked.lines().any(|line| line == deposit.to_string());
     if !is_booked || has_bug("idempotency") {
-        sleep(Duration::from_millis(200)).await; // stands for a fraud check
+        sleep(Duration::from_millis(300)).await; // stands for a fraud check
         let booked = format!("{booked}{deposit}\n");
         if has_bug("fence") {
             // A process that was frozen during the check no longer has the lock, and overwrites newer deposits.

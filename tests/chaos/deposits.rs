@@ -77,7 +77,7 @@ fn assert_found(bug: &str, fault: Fault, lasting: Duration) {
 
 #[test]
 fn a_pause_shows_a_missing_fence_check() {
-    assert_found("fence", Fault::Pause, Duration::from_secs(9));
+    assert_found("fence", Fault::Pause, Duration::from_secs(10));
 }
 
 #[test]

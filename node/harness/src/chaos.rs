@@ -3,6 +3,9 @@
 //! A schedule is a sequence of rounds. Each round has one fault, which ends before the next round begins. Faults and
 //! victims are drawn like cards from shuffled decks, so every fault and every node gets its turn before any repeats.
 //!
+//! By default, the first fault is a pause that outlasts a session. It shows a missing fence check only if the victim
+//! holds a lock, and after a crash, the locks of the dead process can keep all others from getting one.
+//!
 //! # Invariants
 //!
 //! * The rounds depend only on the seed, the settings and the number of nodes, and not on what happens in the cluster.
@@ -82,7 +85,7 @@ impl Chaos {
     /// Sets the shortest and the longest time that a fault lasts.
     ///
     /// By default, a fault lasts for 0.2 to 2 seconds, and every second pause and partition lasts until the default
-    /// session of a lock has expired. Set a longer time if your application uses longer sessions.
+    /// session of a lock has expired. A schedule begins with such a pause. Set a longer time if your application uses longer sessions.
     pub fn fault_duration(mut self, range: RangeInclusive<Duration>) -> Self {
         self.fault_duration = Some(range);
         self
@@ -98,15 +101,24 @@ impl Chaos {
     #[doc(hidden)]
     pub fn schedule(&self, nodes: usize, profile: Profile) -> Schedule {
         let expiry = profile.application_session() + profile.election_timeout;
+        let beyond_expiry = |seconds| expiry + Duration::from_secs(seconds)..=expiry + Duration::from_secs(seconds + 1);
+        // The other nodes need time to work with the locks of a paused one.
+        let long_pause = (Fault::Pause, beyond_expiry(3));
         let mut cards = Vec::new();
         for &fault in self.faults.iter().filter(|fault| nodes > 1 || **fault != Fault::Partition) {
             cards.push((fault, self.fault_duration.clone().unwrap_or(SHORT)));
-            if self.fault_duration.is_none() && matches!(fault, Fault::Pause | Fault::Partition) {
-                cards.push((fault, expiry + Duration::from_secs(1)..=expiry + Duration::from_secs(2)));
+            match fault {
+                Fault::Pause if self.fault_duration.is_none() => cards.push(long_pause.clone()),
+                Fault::Partition if self.fault_duration.is_none() => cards.push((fault, beyond_expiry(1))),
+                _ => {}
             }
         }
-        let (faults, nodes) = (Deck::new(cards), Deck::new((0..nodes).collect()));
-        Schedule { seed: self.seed, time_left: self.duration, random: Random(self.seed), faults, nodes }
+        let opening = (self.fault_duration.is_none() && self.faults.contains(&Fault::Pause)).then_some(long_pause);
+        let (mut faults, nodes) = (Deck::new(cards), Deck::new((0..nodes).collect()));
+        if opening.is_some() {
+            faults.left = faults.all.iter().filter(|(fault, _)| *fault != Fault::Pause).cloned().collect();
+        }
+        Schedule { seed: self.seed, time_left: self.duration, random: Random(self.seed), opening, faults, nodes }
     }
 }
 
@@ -118,9 +130,14 @@ pub struct Schedule {
     /// The planned time that the rounds so far have not used.
     pub time_left: Duration,
     random: Random,
-    faults: Deck<(Fault, RangeInclusive<Duration>)>,
+    /// The fault of the first round, unless that is drawn.
+    opening: Option<Card>,
+    faults: Deck<Card>,
     nodes: Deck<usize>,
 }
+
+/// A fault with the range of its duration.
+type Card = (Fault, RangeInclusive<Duration>);
 
 /// One fault of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,7 +161,7 @@ impl Iterator for Schedule {
         if self.time_left.is_zero() {
             return None;
         }
-        let (fault, range) = self.faults.draw(&mut self.random)?;
+        let (fault, range) = self.opening.take().or_else(|| self.faults.draw(&mut self.random))?;
         let (first, nodes) = (self.nodes.draw(&mut self.random)?, self.nodes.all.len());
         let count = match fault {
             Fault::KillAll => nodes,
@@ -243,7 +260,7 @@ mod tests {
         for rounds in (0..500).map(|seed| rounds(seed, 3)) {
             assert!(Fault::ALL.iter().all(|fault| rounds.iter().any(|round| round.fault == *fault)), "{rounds:?}");
             let expires = |round: &Round| round.duration > Profile::LAN.application_session();
-            assert!(rounds.iter().any(|round| round.fault == Fault::Pause && expires(round)), "{rounds:?}");
+            assert!(rounds[0].fault == Fault::Pause && expires(&rounds[0]), "{rounds:?}");
         }
     }
 
