@@ -6,8 +6,8 @@ use clap::Command;
 /// Returns the tips for an unknown subcommand. `before` has the arguments between `tenure` and it.
 pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<String> {
     let (command, path) = innermost(tenure, before);
-    if path.is_empty() && ["ui", "web", "dashboard"].contains(&word) {
-        return vec![tip_for_web_ui()];
+    if let Some(tip) = tip_for_other_program(&path, word) {
+        return vec![tip];
     }
     let tips = known(GUESSES, &format!("{path}{word}"));
     let owners = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
@@ -15,11 +15,18 @@ pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<Strin
     if tips.is_empty() && !places.is_empty() { vec![format!("use {}", places.join(" or "))] } else { tips }
 }
 
-fn tip_for_web_ui() -> String {
-    format!(
-        "every node serves the web UI, by default at http://{DEFAULT_NODE}/ui; 'tenure node ls' shows the HTTP address \
-         of each node"
-    )
+/// Returns a tip if the guess needs a program other than `tenure`: Python or a browser.
+fn tip_for_other_program(path: &str, word: &str) -> Option<String> {
+    match (path, word) {
+        ("", "deploy-schedules") | ("schedule ", "deploy") => {
+            Some("to deploy schedules from Python code, use 'python3 -m tenure deploy-schedules MODULE'".into())
+        }
+        ("", "ui" | "web" | "dashboard") => Some(format!(
+            "every node serves the web UI, by default at http://{DEFAULT_NODE}/ui; 'tenure node ls' shows the HTTP \
+             address of each node"
+        )),
+        _ => None,
+    }
 }
 
 /// Returns the tips for an unexpected argument. `words` has all arguments after `tenure`.
@@ -56,6 +63,7 @@ pub(super) const ARGUMENTS: &[(&str, &str, &str)] = &[
     ("run w", "choose the directory", "tenure run --folder /data -- COMMAND"),
     ("run N, run ntasks, run array, submit array", "run a command for each line", "tenure map -- COMMAND {}"),
     ("ps failed, ps filter, task ls failed", "list the tasks in a state", "tenure ps --state failed"),
+    ("worker reload, worker processes, worker slots", "run Python tasks", "tenure worker jobs.py"),
     ("schedule add VALUE", "give a schedule and a command", "tenure schedule add NAME --cron @daily -- COMMAND"),
     ("schedule set VALUE", "change the scheduled times", "tenure schedule set NAME --cron @daily"),
     ("schedule set VALUE", "change the command", "tenure schedule set NAME -- COMMAND"),

@@ -15,8 +15,6 @@ use api::paths;
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, ArgAction, Command};
 
-use crate::tasks::worker::python;
-
 /// Lets every argument of a command and its verbs be a negative number, reads `~` in their paths, and removes the blanks around values from the
 /// environment.
 pub fn forgiving(command: Command) -> Command {
@@ -114,7 +112,7 @@ fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString
     let is_module = || Path::new(word).is_dir() || Path::new(word).with_extension("py").is_file();
     let is_misspelt = worker.get_subcommands().any(|inner| is_typo(word, inner.get_name())) && !is_module();
     if word != "help" && worker.find_subcommand(word).is_none() && !is_misspelt {
-        words.insert(verb + 1, python::VERB.into());
+        words.insert(verb + 1, PYTHON_VERB.into());
     }
     words
 }
@@ -155,6 +153,9 @@ pub fn list(text: &str) -> String {
 fn bare(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
+
+/// The subcommand of `worker` that users may leave out.
+pub(crate) const PYTHON_VERB: &str = "python";
 
 #[cfg(test)]
 mod tests {

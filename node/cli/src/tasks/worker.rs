@@ -4,7 +4,7 @@ mod attempt;
 mod exec;
 mod link;
 mod offer;
-pub mod python;
+mod python;
 mod running;
 
 use api::diagnostic::Diagnostic;
@@ -19,6 +19,7 @@ use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
+use crate::shell::words::PYTHON_VERB;
 use crate::tasks::drain;
 
 /// The verbs under `worker`.
@@ -30,7 +31,7 @@ pub enum Verb {
     /// in a process of its own, and one process for each CPU core.
     ///
     /// `tenure worker MODULE --help` lists the worker's options.
-    #[command(name = python::VERB)]
+    #[command(name = PYTHON_VERB)]
     Python(PythonArgs),
     /// List the external workers with their task types and their load
     Ls(ListArgs),

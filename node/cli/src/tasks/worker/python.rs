@@ -15,9 +15,6 @@ use crate::shell::context::set;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 
-/// The name of the subcommand, which users may leave out.
-pub const VERB: &str = "python";
-
 /// Flags of `worker python`.
 #[derive(Debug, clap::Args)]
 pub struct PythonArgs {
