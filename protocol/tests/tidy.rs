@@ -135,6 +135,7 @@ fn the_binary_prints_text_only_through_its_output() {
         "coordination/terminal.rs", // asks if stdout is a terminal
         "node/log.rs",              // escapes its fields
         "data/recover.rs",          // asks a fixed question
+        "tasks/steps/replays.rs",   // asks a fixed question
     ];
     // These print a value that the user has asked for, or a file.
     let verbatim = [

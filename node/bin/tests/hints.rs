@@ -24,6 +24,8 @@ const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/run", &["run"]),
     ("node/cli/src/tasks/task_logs", &["task logs"]),
     ("node/cli/src/tasks/submit.rs", &["submit"]),
+    ("node/cli/src/tasks/steps/replays.rs", &["task replay"]),
+    ("node/cli/src/tasks/steps/signals.rs", &["task signal"]),
     ("node/cli/src/tasks/steps/script", &["step"]),
     ("node/cli/src/tasks/past_tasks.rs", &["task history"]),
     ("node/cli/src/tasks/task_list.rs", &["task ls"]),

@@ -117,7 +117,7 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
         }
         RefusalCode::UNSTARTABLE => "a task that a signal starts needs a key, and cannot have dependencies".into(),
         RefusalCode::KEY_OF_OTHER_KIND => {
-            format!("the key belongs to {}, which has another task type", TaskId(*number))
+            format!("the key belongs to {}, which has another task type; cancel it if it is a mistake", TaskId(*number))
         }
         RefusalCode::CLAIMED_STEPS => {
             "only the cluster sets the options `has_steps`, `resumes`, `is_child`, `child_key`, `key_round`, \

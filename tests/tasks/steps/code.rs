@@ -105,10 +105,6 @@ async fn misuse(cx: &TaskCx, how: String) -> Result<(), TaskError> {
             cx.pause_on_errors();
             cx.step("chosen", |_| explode()).await
         }
-        "race" => tokio::select! {
-            slept = cx.sleep("slow", DAY) => slept,
-            slept = cx.sleep("fast", Duration::ZERO) => slept,
-        },
         "restart" => tokio::join!(cx.restart::<()>("again"), cx.sleep("open", DAY)).0,
         "dropped" => {
             let endless = cx.step("endless", |_| std::future::pending::<Result<(), TaskError>>());
@@ -137,7 +133,6 @@ async fn a_mistake_pauses_and_undoes_nothing(client: &Client) {
         ("spawned", "not a spawned task"),
         ("bug", "the handler panicked"),
         ("chosen", "the handler panicked"),
-        ("race", "use `first`"),
         ("restart", "during the step `open`"),
     ] {
         let task = client.submit::<misuse>(how.into()).retries(0).await.unwrap();

@@ -76,13 +76,13 @@ async fn random_branches_fill_a_list_in_one_order(client: &Client) {
 #[task]
 async fn race(cx: &TaskCx) -> Result<String, TaskError> {
     let slow = cx.step("slow", |_| async {
-        note("race", "slow");
+        note("select", "slow");
         std::future::pending::<Result<(), TaskError>>().await
     });
     let winner = tokio::select! {
         _ = cx.sleep("reminder", DAY) => "reminder",
         _ = slow => "slow",
-        _ = cx.step("fast", |_| until_noted("race", "slow")) => "fast",
+        _ = cx.step("fast", |_| until_noted("select", "slow")) => "fast",
     };
     cx.sleep("rest", DAY).await?;
     Ok(winner.into())
@@ -94,7 +94,7 @@ async fn the_loser_of_a_select_does_not_run_again(client: &Client) {
     for name in ["reminder", "rest"] {
         client.skip_wait(task.id(), name).await.unwrap();
     }
-    assert_eq!((task.result().await.unwrap(), notes("race")), ("fast".into(), vec!["slow".into()]));
+    assert_eq!((task.result().await.unwrap(), notes("select")), ("fast".into(), vec!["slow".into()]));
 }
 
 /// Asks for an approval in a branch that is busy for longer than a second, and awaits it in another one.

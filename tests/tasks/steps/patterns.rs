@@ -73,7 +73,7 @@ async fn a_deployment_adds_a_signal_to_a_race(client: &Client) {
 #[task]
 async fn order(cx: &TaskCx) -> Result<bool, TaskError> {
     cx.sleep("before", DAY).await?;
-    let is_new = is_deployed("order") && cx.patched("screening").await?;
+    let is_new = is_deployed("patched order") && cx.patched("screening").await?;
     cx.sleep("after", DAY).await?;
     Ok(is_new)
 }
@@ -83,7 +83,7 @@ async fn only_a_task_before_the_patch_runs_new_code(client: &Client) {
     let sleeps_after = async |task| details(client, task).await.awaited_step.is_some_and(|step| step.name == "after");
     client.skip_wait(old.id(), "before").await.unwrap();
     until(async || sleeps_after(old.id()).await).await;
-    note("order", "deployed");
+    note("patched order", "deployed");
     client.skip_wait(young.id(), "before").await.unwrap();
     until(async || sleeps_after(young.id()).await).await;
     for (task, is_new) in [(old, false), (young, true)] {

@@ -161,7 +161,7 @@ pub async fn store_delay(cx: &TaskCx, delay: Duration) {
     };
     tokio::select! {
         () = stored => {}
-        () = cx.cancelled() => {}
+        () = cx.stop_requested() => {}
     }
 }
 

@@ -342,7 +342,15 @@ impl TaskCx {
     /// # Ok(()) }
     /// ```
     pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
-        self.shared.watches_cancellation.store(true, Ordering::Relaxed);
+        // The executor waits for the same event beside each handler.
+        if self.is_in_handler() {
+            self.shared.watches_cancellation.store(true, Ordering::Relaxed);
+        }
+        self.stop_requested()
+    }
+
+    /// Like [`Self::cancelled`], for a wait that ends before the handler continues.
+    pub(crate) fn stop_requested(&self) -> WaitForCancellationFuture<'_> {
         self.ending.token().cancelled()
     }
 

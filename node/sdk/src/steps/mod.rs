@@ -31,7 +31,6 @@ pub use self::code::Step;
 pub use self::endings::run_handler;
 pub use self::first::First;
 #[doc(hidden)]
-pub use self::requests::{change_step, signal_with_start};
-pub(crate) use self::requests::{encode_signal, random_signal_id};
+pub use self::requests::change_step;
 pub use self::started::Started;
 pub use self::waits::Signal;

@@ -3,15 +3,13 @@
 use bytes::Bytes;
 use protocol::TaskId;
 use protocol::sorting::OrderBy as _;
-use protocol::state::{
-    Operation, Query, Remedy, SignalWithStart, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord,
-    Submitted,
-};
+use protocol::state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::step_refusal::StepRefusal;
+use crate::tasks::signals::{encode_signal, random_signal_id};
 
 /// # Workflow steps and signals
 impl Client {
@@ -176,21 +174,4 @@ pub async fn change_step(client: &Client, task: TaskId, name: &str, action: Step
         }
         written => Ok(written?.try_into()?),
     }
-}
-
-/// Queues a signal in the unfinished task with a key, or starts that task. Returns the task that has the signal.
-#[doc(hidden)]
-pub async fn signal_with_start(client: &Client, request: SignalWithStart) -> Result<Submitted, Error> {
-    StepRefusal::check_value(&request.value).map_err(Error::Step)?;
-    let mut submitted: Vec<Submitted> =
-        client.write(Operation::SignalWithStart(Box::new(request))).await?.try_into()?;
-    submitted.pop().ok_or_else(|| Error::Codec("the cluster's response to the signal contains no task".into()))
-}
-
-pub(crate) fn random_signal_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
-pub(crate) fn encode_signal(signal: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(signal).map_err(|error| Error::Codec(format!("cannot convert the signal to JSON: {error}")))
 }

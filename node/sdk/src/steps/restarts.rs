@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::turn::{Turn, quoted};
 use crate::canonical::Sorted;
+use crate::handler::open_steps::Phase;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
@@ -55,7 +56,12 @@ impl TaskCx {
 
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
     let turn = Turn::open(cx, "restart".into(), StepKind::Run)?;
-    turn.run(async { turn.halt::<Result<T, TaskError>>(ending(&turn, input)).await }.boxed()).await
+    let work = async {
+        // The later branches of a `join!` open their steps meanwhile.
+        turn.queue_in(Phase::Beginning).await;
+        turn.halt::<Result<T, TaskError>>(ending(&turn, input)).await
+    };
+    turn.run(work.boxed()).await
 }
 
 fn ending(turn: &Turn<'_>, input: serde_json::Result<Bytes>) -> TaskError {

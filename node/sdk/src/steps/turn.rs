@@ -104,7 +104,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Waits until the driver lets the step go on. Returns only if the attempt has no halt.
-    async fn queue_in(&self, phase: Phase) {
+    pub(super) async fn queue_in(&self, phase: Phase) {
         self.obey_halt().await;
         self.cx.journal().open().set_phase(self.ticket, phase);
         // `run` has stored the waker.

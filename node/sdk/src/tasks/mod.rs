@@ -19,6 +19,7 @@ pub mod recurring;
 pub mod replays;
 pub mod schedules;
 pub mod search;
+pub mod signals;
 pub(crate) mod submission;
 pub mod submit;
 pub mod summary;

@@ -19,11 +19,11 @@ use crate::compat::batches;
 use crate::error::{Error, TaskEnd};
 use crate::handler::task;
 use crate::handler::task::TaskHandler;
-use crate::steps::{encode_signal, random_signal_id, signal_with_start};
 use crate::tasks::details;
 use crate::tasks::hooks::Hook;
 use crate::tasks::once_keys::KeyUse;
 use crate::tasks::schedules::unix_time;
+use crate::tasks::signals::{encode_signal, random_signal_id, signal_with_start};
 
 /// A builder for a task submission. Set the task's options, and then await the builder to submit the task. Created by
 /// [`Client::submit`] and [`Client::submit_raw`].

@@ -77,11 +77,14 @@ fn each_dead_run_has_one_hook(state: &State, changes: &[ClusterChange]) -> Verdi
     if dead == told { Ok(()) } else { Err(format!("N1 the runs {dead:?} died, and hooks tell of {told:?}")) }
 }
 
-/// Returns a new task, if it is a hook, a member of a job or a run of [`KIND`]. No submission describes such a task.
+/// Returns a new task, if it is a hook, a member of a job, a run of [`KIND`], or was started by a signal. No submission
+/// describes such a task.
 pub fn submitted_by_state(state: &State, task: TaskId) -> Option<Cow<'static, TaskSpec>> {
-    let task = details(state, task)?.definition;
+    let (id, task) = (task, details(state, task)?.definition);
+    let is_started_by_signal = task.options.origin.as_ref().is_some_and(|first| first.task == id);
     let is_run = task.options.schedule.is_some() && task.spec.kind == KIND;
-    (is_run || task.options.hook_for.is_some() || task.options.job.is_some()).then_some(Cow::Owned(task.spec))
+    let has_owner = task.options.hook_for.is_some() || task.options.job.is_some();
+    (is_run || is_started_by_signal || has_owner).then_some(Cow::Owned(task.spec))
 }
 
 /// Returns a task without its input.

@@ -92,7 +92,7 @@ impl Laws {
         self.end_races(state);
         self.keys_have_one_task()?;
         self.open.iter().try_for_each(|id| self.compare(*id, state))?;
-        for id in &self.open {
+        for id in self.open.iter().filter(|_| state.version() >= Version::V10) {
             self.tasks.get_mut(id).expect("an open task is known").follow_ends(&records(state, *id))?;
         }
         self.open = self.open.iter().copied().filter(|id| !self.is_over(*id)).collect();

@@ -74,6 +74,7 @@ pub struct Step {
     /// False if only a client has named it.
     pub has_begun: bool,
     has_undo: bool,
+    is_patch: bool,
     is_taken_over: bool,
     /// True if its task has ended before it.
     is_cut_short: bool,
@@ -110,6 +111,10 @@ impl Task {
             StepAction::Store { fence, value, effects, .. } => {
                 let is_new = self.store(name, *fence, StepOutcome::Value(value.clone()), now)?;
                 return Some(if is_new { effects.len() } else { 0 });
+            }
+            StepAction::Patch { fence, value } => {
+                let is_new = self.store(name, *fence, StepOutcome::Value(value.clone()), now)?;
+                self.steps.get_mut(name)?.is_patch |= is_new;
             }
             StepAction::Fail { fence, message, .. } => {
                 self.store(name, *fence, StepOutcome::Error(message.clone()), now)?;
@@ -345,6 +350,7 @@ impl Step {
             number,
             has_begun: false,
             has_undo: false,
+            is_patch: false,
             is_taken_over: false,
             is_cut_short: false,
             outcome: None,

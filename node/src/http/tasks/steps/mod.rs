@@ -168,7 +168,7 @@ async fn start(state: HttpState, headers: HeaderMap, (): (), body: Body<SignalWi
     let value = actions::value(signal.value, signal.value_encoding.as_ref())?;
     let task = state.definition(&signal.task).await?;
     let request = state::SignalWithStart::new(task, answer.name.clone(), answer.id.clone(), value);
-    let submitted = state.answer(sdk::steps::signal_with_start(&state.client(&headers), request)).await?;
+    let submitted = state.answer(sdk::tasks::signals::signal_with_start(&state.client(&headers), request)).await?;
     record_signal(submitted.task, "send", Some(answer.name.clone()));
     (answer.task, answer.is_started) = (submitted.task.to_string(), submitted.fresh);
     Ok(answer)

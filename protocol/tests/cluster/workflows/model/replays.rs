@@ -16,7 +16,10 @@ impl Task {
             (replay.resumes, replay.restarts) = (self.resumes.or(Some(id)), self.restarts);
         }
         let is_first = |name: &String| Some(name.as_str()) == from_step || self.steps[name].has_undo;
-        let is_repeated = |name: &&String| self.steps[*name].has_begun && !(kept.contains(name) && self.stands(name));
+        let is_chosen = |name: &String| kept.contains(name) && self.stands(name);
+        let leads_to_chosen = |name: &String| self.path.iter().skip_while(|it| *it != name).any(is_chosen);
+        let stays = |name: &String| is_chosen(name) || (self.steps[name].is_patch && leads_to_chosen(name));
+        let is_repeated = |name: &&String| self.steps[*name].has_begun && !stays(name);
         let repeated = Vec::from_iter(self.path.iter().skip_while(|name| !is_first(name)).filter(is_repeated).cloned());
         replay.sent.clone_from(&self.sent);
         repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
@@ -50,7 +53,7 @@ impl Task {
         let is_won_by_step =
             step.winner.as_ref().and_then(|it| self.steps.get(it)).is_some_and(|it| it.kind != StepKind::Signal);
         let has_worked = matches!(step.outcome, Some(StepOutcome::Value(_) | StepOutcome::Joined { failed: 0 }));
-        has_worked && !step.has_undo && !is_won_by_step
+        has_worked && !step.has_undo && !step.is_patch && !is_won_by_step
     }
 }
 

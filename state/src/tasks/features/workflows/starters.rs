@@ -83,8 +83,11 @@ impl State {
         let signal = QueuedSignal::new(name, id, value, self.time)?;
         let starter = Starter::new(request.task.clone().lifted());
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
+        let is_of_kind = |task| self.tasks.is_of_kind(task, &request.task.spec.kind);
+        // A misspelt kind must not block the key for as long as the record is kept.
+        let newest = newest.filter(|&(task, stage)| stage != TaskStage::Cancelled || is_of_kind(task));
         if let Some((task, stage)) = newest {
-            require(self.tasks.is_of_kind(task, &request.task.spec.kind), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
+            require(is_of_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
             let found = Answer::Submitted(vec![Submitted { task, fresh: false }]);
             if self.tasks.workflows.inbox.knows(task, &signal) {
                 return Ok(found);

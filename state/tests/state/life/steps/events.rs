@@ -86,7 +86,7 @@ fn races_rests_and_queues_go_on_in_a_restored_cluster() {
 }
 
 #[test]
-fn a_replay_goes_on_with_the_round_and_the_queue_unless_it_starts_afresh() {
+fn a_replay_keeps_the_queue_and_goes_on_with_the_round_unless_it_starts_afresh() {
     for is_undone in [false, true] {
         let mut world = limited();
         let live = world.start();
@@ -105,7 +105,7 @@ fn a_replay_goes_on_with_the_round_and_the_queue_unless_it_starts_afresh() {
         assert_eq!(world.details(replay).definition.options.restarts, u32::from(!is_undone));
         let live = world.grant_next(replay);
         let taken = ["a", "b"].map(|name| world.take_item(live, name));
-        assert_eq!(taken, ["tea", "cups"].map(|item| (!is_undone).then(|| Bytes::from(item))));
+        assert_eq!(taken, ["tea", "cups"].map(|item| Some(Bytes::from(item))));
     }
 }
 

@@ -32,6 +32,7 @@ fn a_submission_and_a_signal_find_the_task_that_the_other_has_started() {
     assert_eq!(only(send(&mut world, spec.clone(), "2")), (second, false));
 
     world.pass(2 * spec.keep);
+    world.client = world.register(SECOND);
     assert_eq!(only(world.client(Operation::Submit(vec![spec]))), (second, false));
 }
 
@@ -48,4 +49,8 @@ fn a_refused_signal_starts_nothing() {
     let (cart, _) = only(send(&mut world, keyed("cart"), "1"));
     assert!(refused(send(&mut world, keyed("carts"), "2")), "the key has another kind");
     assert_eq!(world.details(cart).queued_signals, 1);
+
+    world.cancel(cart);
+    let (corrected, _) = only(send(&mut world, keyed("carts"), "1"));
+    assert_eq!(world.details(corrected).queued_signals, 1, "a cancellation frees the key and the id");
 }

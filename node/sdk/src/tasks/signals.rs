@@ -1,0 +1,24 @@
+//! The values and ids of signals, and the request that starts a task with a signal.
+
+use protocol::state::{Operation, SignalWithStart, Submitted};
+use serde::Serialize;
+
+use crate::client::{Client, ClientInternals as _};
+use crate::error::Error;
+use crate::step_refusal::StepRefusal;
+
+/// Queues a signal in the unfinished task with a key, or starts that task. Returns the task that has the signal.
+pub async fn signal_with_start(client: &Client, request: SignalWithStart) -> Result<Submitted, Error> {
+    StepRefusal::check_value(&request.value).map_err(Error::Step)?;
+    let mut submitted: Vec<Submitted> =
+        client.write(Operation::SignalWithStart(Box::new(request))).await?.try_into()?;
+    submitted.pop().ok_or_else(|| Error::Codec("the cluster's response to the signal contains no task".into()))
+}
+
+pub(crate) fn random_signal_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+pub(crate) fn encode_signal(signal: &(impl Serialize + ?Sized)) -> Result<Vec<u8>, Error> {
+    serde_json::to_vec(signal).map_err(|error| Error::Codec(format!("cannot convert the signal to JSON: {error}")))
+}
