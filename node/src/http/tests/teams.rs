@@ -92,6 +92,8 @@ const REQUESTS: &[(May, &str)] = &[
     (WRITE, r#"POST /v1/tasks/$running/steps/blame {"fence": $fence, "name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$running/steps/retry {"fence": $fence, "name": "a", "tries": 1, "error": "no"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/signals/a/queue {"value": "yes"}"#),
+    (WRITE, r#"POST /v1/signals {"task": {"kind": "$pjob", "once_key": "@pentity"}, "name": "a"}"#),
+    (WRITE, r#"POST /v1/signals {"task": {"kind": "@pjob", "once_key": "$pentity"}, "name": "a"}"#),
     (WRITE, "POST /v1/tasks/$waiting/resume"),
     (WRITE, r#"POST /v1/tasks/$waiting/steps/skip {"name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/signals/a {"value": "yes"}"#),

@@ -23,7 +23,12 @@ pub(crate) const BATCH: Shape = Object(&[("tasks", TASKS)]);
 
 pub(crate) const TASK_IDS: Shape = Object(&[("tasks", IDS)]);
 
-pub(crate) const DEAD_TASKS: Shape = Object(&[("tasks", IDS), ("resources", RESOURCES), ("changes", CHANGES)]);
+pub(crate) const DEAD_TASKS: Shape = Object(&[
+    ("tasks", IDS),
+    ("resources", RESOURCES),
+    ("changes", CHANGES),
+    ("keep_steps", List(Count::new(MAX_TASK_STEPS as usize, "steps to keep", Invalid), &Plain)),
+]);
 
 pub(crate) const SCHEDULE: Shape = Object(&[("task", TASK), ("on_failure", HOOK)]);
 
