@@ -34,7 +34,7 @@ def sweep_with(**options: str | None) -> str | None:
 TOLD: list[tenure.Failure] = []
 
 
-@tenure.task(on_failure=mail)
+@tenure.task(name="note-failure", on_failure=mail)
 def note(failure: tenure.Failure) -> None:
     TOLD.append(failure)
 
@@ -88,7 +88,7 @@ class Descriptions(unittest.TestCase):
         assert (failure["kind"], failure["input"]) == ("invert", "0")
 
     def test_a_hook_has_no_hook(self) -> None:
-        assert describe_hook(note, ()) == {"kind": "note", "queue": True}
+        assert describe_hook(note, ()) == {"kind": "note-failure", "queue": True}
         self.assertRaises(TypeError, tenure.Hook, note, on_failure=mail)
 
     def test_a_scheduled_function_keeps_its_own_argument(self) -> None:

@@ -190,8 +190,17 @@ def misuse(way: str) -> None:
 
 @tenure.task(retries=0)
 async def time_out() -> None:
+    """Put a timeout around a step. It starts with the step's code, because an earlier cancellation is harmless."""
+    began = asyncio.Event()
+
+    async def slow() -> None:
+        began.set()
+        await asyncio.sleep(60)
+
+    step = asyncio.ensure_future(tenure.current().step_async("slow", slow))
+    await began.wait()
     with suppress(asyncio.TimeoutError):
-        await asyncio.wait_for(tenure.current().step_async("slow", asyncio.sleep, 60), 0.001)
+        await asyncio.wait_for(step, 0.001)
 
 
 @tenure.task(retries=0)
