@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let node = Node::builder("deposits").configure_from_env().slots(8).task::<book>().start().await?;
+    let node = Node::builder("deposits").configure_from_env().slots(32).task::<book>().start().await?;
     let listener = TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await?;
     let mut terminate = signal(SignalKind::terminate())?;
     loop {

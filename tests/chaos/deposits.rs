@@ -101,13 +101,13 @@ fn the_service_without_bugs_outlasts_every_fault() {
 #[test]
 fn the_default_schedule_finds_each_bug_for_nine_of_ten_seeds_and_blames_no_correct_service() {
     if !is_long() {
-        return skipped("it takes ten minutes; set TENURE_LONG=1");
+        return skipped("it takes 15 minutes; set TENURE_LONG=1");
     }
     let _turn = Turn::take_heavy();
     let (program, first) = (example("deposits"), number_from("TENURE_CI_SEED", 0));
     for (bug, seeds) in [("fence", 10), ("idempotency", 10), ("memory", 10), ("", 50)] {
         let run = async |seed| {
-            let (began, chaos) = (Instant::now(), Chaos::lasting(Duration::from_secs(30)).seed(seed));
+            let (began, chaos) = (Instant::now(), Chaos::lasting(Duration::from_secs(25)).seed(seed));
             let wrong = wrong_deposits(&program, bug, chaos).await.unwrap();
             assert!(!bug.is_empty() || wrong.is_empty(), "seed {seed} blames the correct service: {wrong:?}");
             (!wrong.is_empty(), began.elapsed())
