@@ -249,6 +249,17 @@ fn the_named_paths_exist() {
 }
 
 #[test]
+fn each_rule_is_short_enough_to_check() {
+    const MAX_WORDS: usize = 60;
+    let page = read("docs/internals/rules.md");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix(" |")?.split_once(" | "));
+    let mut rules: Vec<(&str, usize)> = rows.map(|(code, rule)| (code, rule.split_whitespace().count())).collect();
+    assert!(rules.iter().any(|(code, _)| *code == "E1"), "the rules are found");
+    rules.retain(|(_, words)| *words > MAX_WORDS);
+    assert!(rules.is_empty(), "move the details of these rules below their table: {rules:?}");
+}
+
+#[test]
 fn the_rust_examples_of_the_docs_are_compiled() {
     let library = read("node/src/lib.rs");
     let mut pages = pages();
