@@ -1,8 +1,7 @@
 //! Shortcuts: three ways to save a task the time of one commit. No guarantee depends on them.
 //!
-//! The gain given for each shortcut compares the medians of two release builds, in one of which
-//! [`Shortcut::is_allowed`] refuses that shortcut. It was measured with three nodes of one slot each, on two busy
-//! cores.
+//! To measure the gain of a shortcut, compare two release builds, in one of which [`Shortcut::is_allowed`] refuses it.
+//! The gain shows best with short tasks, such as `tenure.echo`, on nodes with one slot each.
 
 use crate::state::{Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
@@ -10,11 +9,11 @@ use crate::types::TaskId;
 /// A shortcut, with the facts about the task that are known at its moment.
 #[derive(Clone, Copy)]
 pub(crate) enum Shortcut<'a> {
-    /// The entry that records the task also grants it (D8). One `tenure.echo` over HTTP ends 1.15 times as fast.
+    /// The entry that records the task also grants it (D8). This lowers the latency of a single task.
     EarlyGrant { options: Option<&'a PackedOptions>, has_plans: bool },
-    /// The entry with the task's result also fills its slot again (J12). A job of 1,000 echoes is 1.6 times as fast.
+    /// The entry with the task's result also fills its slot again (J12). This speeds up a job of short tasks.
     Refill { options: &'a PackedOptions, outcome: &'a Outcome, waiting: &'a WaitingTasks },
-    /// The task is granted before its worker has a free slot (D44). That job is 2.8 times as fast on a Python worker.
+    /// The task is granted before its worker has a free slot (D44). This keeps an external worker busy.
     Prefetch { task: TaskId, is_first_attempt: bool, waiting: &'a WaitingTasks },
 }
 
