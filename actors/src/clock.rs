@@ -1,9 +1,10 @@
 //! The clock that the state machines use.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::{Nanos, UnixTime};
 
 /// The clock of one node: the machine's clock, or for tests a clock with another rate. Cheap to clone; all clones show
@@ -54,7 +55,7 @@ impl Clock {
     #[inline]
     #[must_use]
     pub fn now(&self) -> Nanos {
-        self.rated.as_ref().map_or_else(now, |rated| lock(rated).at(now()))
+        self.rated.as_ref().map_or_else(now, |rated| rated.lock().at(now()))
     }
 
     /// Changes the rate: at 1.02, the clock gains 20 ms per second. Timers that are set already keep the old rate.
@@ -64,7 +65,7 @@ impl Clock {
     /// If it is not a [rated](Clock::rated) clock, or the rate is not within 0.1 to 10.
     pub fn set_rate(&self, rate: f64) {
         assert!((0.1..=10.0).contains(&rate), "a clock runs at 0.1 to 10, not at {rate}");
-        let mut rated = lock(self.rated.as_ref().expect("the clock of the machine has one rate"));
+        let mut rated = self.rated.as_ref().expect("the clock of the machine has one rate").lock();
         let now = now();
         *rated = Rated { since: now, shown: rated.at(now), rate };
     }
@@ -73,7 +74,7 @@ impl Clock {
     #[must_use]
     pub fn until(&self, deadline: Nanos) -> Duration {
         let span = deadline.since(self.now());
-        self.rated.as_ref().map_or(span, |rated| span.div_f64(lock(rated).rate))
+        self.rated.as_ref().map_or(span, |rated| span.div_f64(rated.lock().rate))
     }
 }
 
@@ -81,10 +82,6 @@ impl Rated {
     fn at(&self, now: Nanos) -> Nanos {
         self.shown + now.since(self.since).mul_f64(self.rate)
     }
-}
-
-fn lock(rated: &Mutex<Rated>) -> std::sync::MutexGuard<'_, Rated> {
-    rated.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the nanoseconds since the machine booted, including suspend. A lease must also end while a laptop is closed.

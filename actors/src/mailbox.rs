@@ -16,9 +16,10 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::{Mutex, MutexGuard};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
 use crate::supervisor::child_name;
@@ -57,7 +58,7 @@ impl<M: Send + 'static> Mailbox<M> {
 
     /// Adds a message. Returns false, and drops the message, if the actor has ended.
     pub(crate) fn send(&self, message: M) -> bool {
-        let mut waiting = self.waiting.lock();
+        let mut waiting = self.waiting.0.lock();
         let Some(queue) = waiting.as_mut() else { return false };
         queue.messages.push(message);
         if !is_gathering() || queue.messages.len() >= GATHERED_MAX {
@@ -92,7 +93,7 @@ struct WakeOnDrop<M: Send + 'static>(Mailbox<M>);
 
 impl<M: Send + 'static> Drop for WakeOnDrop<M> {
     fn drop(&mut self) {
-        Mailbox::wake(self.0.waiting.lock());
+        Mailbox::wake(self.0.waiting.0.lock());
     }
 }
 
@@ -123,13 +124,9 @@ struct Queue<M> {
 }
 
 impl<M> Waiting<M> {
-    fn lock(&self) -> MutexGuard<'_, Option<Queue<M>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Exchanges the messages for the empty list `taken`, as soon as the actor is told of them.
     fn poll_take(&self, cx: &Context<'_>, taken: &mut Vec<M>) -> Poll<()> {
-        let mut waiting = self.lock();
+        let mut waiting = self.0.lock();
         let queue = waiting.as_mut().expect("the queue ends with the actor");
         if !mem::take(&mut queue.is_woken) {
             queue.waker = Some(cx.waker().clone());
@@ -190,7 +187,7 @@ impl<R: Recipient> Actor for Batching<R> {
 impl<R: Recipient> Drop for State<R> {
     fn drop(&mut self) {
         // The messages are dropped after the lock is released, because dropping one takes the lock of its link.
-        let _unhandled = self.waiting.lock().take();
+        let _unhandled = self.waiting.0.lock().take();
     }
 }
 
@@ -254,7 +251,7 @@ mod tests {
     async fn a_gathering_thread_wakes_the_actor_after_its_other_ready_tasks() {
         let (mailbox, mut batches) = recorded(supervisor().await).await;
         gather_calls_of_this_thread();
-        let is_woken = || mailbox.waiting.lock().as_ref().unwrap().is_woken;
+        let is_woken = || mailbox.waiting.0.lock().as_ref().unwrap().is_woken;
         (1..GATHERED_MAX).for_each(|number| assert!(mailbox.send(number) && !is_woken()));
         assert_eq!(batches.recv().await, Some((1..GATHERED_MAX).collect()));
         assert!((0..GATHERED_MAX).all(|number| mailbox.send(number)) && is_woken(), "a full batch does not wait");

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::sorting::OrderBy as _;
 use protocol::{ClusterId, Incarnation, NodeId, Profile, client};
 use ractor::ActorRef;
@@ -203,7 +204,7 @@ impl Targets {
     fn start(links: Arc<dyn Links>, names: BTreeMap<String, Vec<SocketAddr>>) {
         let targets = Arc::new(Self { links, names: Mutex::new(names) });
         targets.dial();
-        for name in targets.names().keys() {
+        for name in targets.names.lock().keys() {
             tokio::spawn(Arc::clone(&targets).follow(name.clone()));
         }
     }
@@ -212,20 +213,16 @@ impl Targets {
     async fn follow(self: Arc<Self>, name: String) {
         loop {
             tokio::time::sleep(LOOK_UP_AGAIN).await;
-            let is_linked = self.links.peers().iter().any(|peer| self.names()[&name].contains(&peer.addr));
+            let is_linked = self.links.peers().iter().any(|peer| self.names.lock()[&name].contains(&peer.addr));
             if !is_linked && let Ok(found) = join_names::look_up(name.clone(), || {}).await {
-                self.names().insert(name.clone(), found);
+                self.names.lock().insert(name.clone(), found);
                 self.dial();
             }
         }
     }
 
     fn dial(&self) {
-        self.links.set_targets(self.names().values().flatten().map(|&addr| Target { addr, node: None }).collect());
-    }
-
-    fn names(&self) -> MutexGuard<'_, BTreeMap<String, Vec<SocketAddr>>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.set_targets(self.names.lock().values().flatten().map(|&addr| Target { addr, node: None }).collect());
     }
 }
 

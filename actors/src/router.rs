@@ -12,9 +12,10 @@
 mod shutdown;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::sharding::{Endpoint, Frame, Request};
 use protocol::{NodeId, wire};
 use serde::{Deserialize, Serialize};
@@ -105,13 +106,13 @@ impl Router {
     /// Returns the runtime of the links, which outlives the runtimes of an application. It must not run user code.
     #[must_use]
     pub fn runtime(&self) -> Option<Handle> {
-        self.lock().runtime.clone()
+        self.0.lock().runtime.clone()
     }
 
     /// Opens the endpoint with this number.
     #[must_use]
     pub fn open(&self, port: u64) -> (Port, Deliveries) {
-        let (mut tables, (sender, deliveries)) = (self.lock(), mpsc::unbounded_channel());
+        let (mut tables, (sender, deliveries)) = (self.0.lock(), mpsc::unbounded_channel());
         tables.shutdown.on_port_opened();
         if let Some(ports) = &mut tables.ports {
             ports.insert(port, sender);
@@ -122,16 +123,16 @@ impl Router {
     /// Handles a message of the application class.
     pub(crate) fn receive(&self, peer: Peer, body: &[u8], credit: Credit) {
         match wire::decode(body, wire::MAX_MESSAGE).ok().filter(|_| peer.role != Role::Worker) {
-            Some(RouterMessage::Packet(packet)) => self.lock().receive(peer.node, packet, credit),
-            Some(RouterMessage::Leaving) => self.lock().on_leaving(peer),
-            Some(RouterMessage::LeavingConfirmed) => self.lock().shutdown.on_confirmed(peer.node),
+            Some(RouterMessage::Packet(packet)) => self.0.lock().receive(peer.node, packet, credit),
+            Some(RouterMessage::Leaving) => self.0.lock().on_leaving(peer),
+            Some(RouterMessage::LeavingConfirmed) => self.0.lock().shutdown.on_confirmed(peer.node),
             None => metrics::counter!("tenure_messages_malformed_total").increment(1),
         }
     }
 
     /// Sends the packets that wait for a link whose window has opened.
     pub(crate) fn on_writable(&self, peer: NodeId) {
-        let tables = &mut *self.lock();
+        let tables = &mut *self.0.lock();
         let (Some(links), Some(queue)) = (tables.links.upgrade(), tables.queues.get_mut(&peer)) else { return };
         while let Some(packet) = queue.packets.front() {
             if links.send(peer, Class::Application, packet.clone()) == Err(SendError::Busy) {
@@ -145,7 +146,7 @@ impl Router {
 
     /// Drops the packets that wait for a link that has ended, and tells the endpoints.
     pub(crate) fn on_link_down(&self, peer: Peer) {
-        let mut tables = self.lock();
+        let mut tables = self.0.lock();
         tables.queues.remove(&peer.node);
         tables.shutdown.on_link_down(peer.node);
         tables.relays.retain(|_, relay| *relay != peer.node);
@@ -156,11 +157,7 @@ impl Router {
 
     /// Ends the deliveries of all endpoints.
     pub(crate) fn close(&self) {
-        self.lock().ports = None;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Tables> {
-        self.0.lock().expect("no holder of the lock panics")
+        self.0.lock().ports = None;
     }
 }
 
@@ -174,13 +171,13 @@ impl Port {
     /// Sends a frame without waiting.
     pub fn send(&self, to: Endpoint, frame: Frame) {
         let packet = Packet { from: self.address, to, hops: 0, is_bounce: false, frame };
-        self.router.lock().route(packet, None, Credit::default());
+        self.router.0.lock().route(packet, None, Credit::default());
     }
 }
 
 impl Drop for Port {
     fn drop(&mut self) {
-        if let Some(ports) = &mut self.router.lock().ports {
+        if let Some(ports) = &mut self.router.0.lock().ports {
             ports.remove(&self.address.port);
         }
     }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::client::{Consistency, Work};
 use protocol::effects::Role;
 use protocol::replica::{Compaction, Status};
@@ -40,11 +41,11 @@ struct Endless {
 
 impl Executor for Endless {
     fn start(&self, run: Run, done: Done) {
-        self.running.lock().expect("nobody panics here").insert(run.grant.fence, done);
+        self.running.lock().insert(run.grant.fence, done);
     }
 
     fn abort(&self, fence: Fence, _: AbortCause) {
-        drop(self.running.lock().expect("nobody panics here").remove(&fence));
+        drop(self.running.lock().remove(&fence));
     }
 }
 
@@ -144,7 +145,7 @@ async fn a_node_that_has_no_time_to_drain_gives_back_what_runs_and_nobody_takes_
     let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
     let Ok(Answer::Submitted(tasks)) = nodes[0].client().call(submit, TIMEOUT).await else { panic!("not submitted") };
     let first = granted(&nodes[0], tasks[0].task, 1).await;
-    while endless.running.lock().expect("nobody panics here").is_empty() {
+    while endless.running.lock().is_empty() {
         tokio::time::sleep(POLL).await; // it is granted, but the worker may not have it yet
     }
     let place = nodes.iter().position(|node| node.node() == first).expect("it runs here");

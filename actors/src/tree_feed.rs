@@ -1,7 +1,8 @@
 //! The feed that carries the news of the tree from the replica to a server on another thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use protocol::Nanos;
 use protocol::replica::{Replica, TreeNews};
 use protocol::state::TreeChange;
@@ -28,12 +29,12 @@ impl TreeFeed {
     /// Removes and returns the news. They include every step of the replica whose messages have left the node.
     #[must_use]
     pub fn take(&self) -> Option<TreeNews> {
-        self.waiting().news.take()
+        self.0.waiting.lock().news.take()
     }
 
     /// Sets whether the reader wants each change at once. That costs every write two messages and a wake-up.
     pub fn set_eager(&self, is_eager: bool) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.0.waiting.lock();
         waiting.is_eager = is_eager;
         if is_eager && waiting.news.as_ref().is_some_and(|news| news.tree.is_some()) {
             self.0.is_urgent.notify_one();
@@ -48,7 +49,7 @@ impl TreeFeed {
     /// Takes the news of a step from the replica.
     pub(crate) fn fill(&self, replica: &mut Replica, now: Nanos) {
         let Some(later) = replica.take_tree_news(now) else { return };
-        let mut waiting = self.waiting();
+        let mut waiting = self.0.waiting.lock();
         replica.follow_tree(waiting.is_eager);
         let is_urgent = (waiting.is_eager && later.tree.is_some())
             || later.changes.iter().any(|change| matches!(change, TreeChange::Disconnected(_)));
@@ -59,10 +60,6 @@ impl TreeFeed {
         if is_urgent {
             self.0.is_urgent.notify_one();
         }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -13,9 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::wire::{self, WireError};
 use protocol::{Epoch, Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,7 @@ pub(crate) enum Key {
 impl SharedBroadcasts {
     /// Locks the broadcasts.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Broadcasts> {
-        self.0.lock().expect("nobody panics while holding the broadcasts")
+        self.0.lock()
     }
 }
 

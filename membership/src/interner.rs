@@ -1,7 +1,9 @@
 //! Immutable values that several engines in one process share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// One value for each key. Nothing is ever removed, so only simulations use an interner.
 #[derive(Debug)]
@@ -16,6 +18,6 @@ impl<K, V> Default for Interner<K, V> {
 /// Returns the value that `interner` has for `key`, or else `value`.
 pub(crate) fn intern<K: Ord, V>(interner: Option<&Interner<K, V>>, key: K, value: V) -> Arc<V> {
     let Some(interner) = interner else { return Arc::new(value) };
-    let mut values = interner.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut values = interner.0.lock();
     values.entry(key).or_insert_with(|| Arc::new(value)).clone()
 }

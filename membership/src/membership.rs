@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use protocol::{Epoch, Nanos, NodeId};
 use socket2::{Domain, Socket, Type};
 use tokio::sync::{mpsc, oneshot};
@@ -183,7 +184,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.order(Command::Stop);
-        let thread = self.thread.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.get_mut().take();
         if let Some(thread) = thread {
             // The datagram that `order` has just sent wakes the thread, so this wait is short. Afterwards the port is
             // free.

@@ -13,10 +13,11 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::RwLock;
 use protocol::{Epoch, Nanos, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
@@ -55,11 +56,11 @@ impl Shown {
     }
 
     pub(crate) fn view(&self) -> Arc<View> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.read().clone()
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        *self.stats.read().unwrap_or_else(PoisonError::into_inner)
+        *self.stats.read()
     }
 }
 
@@ -179,7 +180,7 @@ impl Driver {
     }
 
     fn publish(&mut self, effects: &mut Effects, queue: &mut Queue) {
-        let mut view = self.shown.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut view = self.shown.view.write();
         self.engine.update_view(&mut view, &effects.events);
         drop(view);
         for event in effects.events.drain(..) {
@@ -190,7 +191,7 @@ impl Driver {
         queue.catch_up(&self.shown);
         let unsealed = self.sealing.dropped();
         let stats = Stats { unsealed, dropped_events: queue.dropped, unsent: queue.unsent, ..self.engine.stats() };
-        *self.shown.stats.write().unwrap_or_else(PoisonError::into_inner) = stats;
+        *self.shown.stats.write() = stats;
     }
 
     fn now(&self) -> Nanos {

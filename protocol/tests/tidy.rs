@@ -123,6 +123,29 @@ fn nothing_is_left_for_later() {
     assert_eq!(lines_with(&crates, &["todo!", "unimplemented!", "dbg!"], &[]), NONE);
 }
 
+/// The locks of `std` are poisoned by a panic, and each caller would have to decide what that means.
+#[test]
+fn locks_come_from_parking_lot() {
+    let is_lock = |word: &str| ["Mutex", "RwLock", "Condvar", "PoisonError"].contains(&word);
+    let names_a_lock = |path: &str| {
+        let names = path.split(if path.starts_with('{') { '}' } else { ' ' }).next().unwrap_or_default();
+        names.split(|c: char| !c.is_alphanumeric()).any(is_lock)
+    };
+    let mut files = sources(&["security", "membership", "actors", "node", "tests"]);
+    files.retain(|file| !STD_LOCKS.iter().any(|part| file.contains(part)));
+    files.retain(|file| read(file).split("std::sync::").skip(1).any(names_a_lock));
+    assert_eq!(files, NONE, "use `parking_lot`");
+}
+
+/// Files that may name the locks of `std`.
+const STD_LOCKS: [&str; 5] = [
+    "node/sdk/src/handler/conversions.rs", // converts the errors of an application's locks
+    "node/sdk/src/mutex.rs",
+    "node/sdk/src/handler/outputs/",
+    "node/src/files/",
+    "actors/src/links/cluster/pool.rs",
+];
+
 /// `Output` escapes control characters. A file that prints in another way is listed here, with its reason.
 #[test]
 fn the_binary_prints_text_only_through_its_output() {

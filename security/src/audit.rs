@@ -14,9 +14,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use time::OffsetDateTime;
 
@@ -332,7 +332,7 @@ pub fn record_unconfirmed(event: &Event) {
 }
 
 fn write(event: &Event, unconfirmed: bool) {
-    let admit = |source| LIMITS.lock().unwrap_or_else(PoisonError::into_inner).admit(source, Instant::now());
+    let admit = |source| LIMITS.lock().admit(source, Instant::now());
     let Some(left_out) = event.source().map_or(Some(0), admit) else { return };
     let line = line(event, unix_time(), left_out, unconfirmed);
     // Ordinary work causes thousands of these events, which would bury the other lines of a node's log.
@@ -341,7 +341,7 @@ fn write(event: &Event, unconfirmed: bool) {
     } else {
         tracing::info!(target: TARGET, "{line}");
     }
-    if let Some(follower) = &*FOLLOWER.lock().unwrap_or_else(PoisonError::into_inner) {
+    if let Some(follower) = &*FOLLOWER.lock() {
         // A stuck follower must not delay the node.
         if follower.try_send(line).is_err() {
             note_dropped();
@@ -364,13 +364,13 @@ pub fn dropped() -> u64 {
 /// [`WAITING_MAX`] lines wait, further ones are lost.
 pub fn follow() -> Receiver<String> {
     let (follower, lines) = sync_channel(WAITING_MAX);
-    *FOLLOWER.lock().unwrap_or_else(PoisonError::into_inner) = Some(follower);
+    *FOLLOWER.lock() = Some(follower);
     lines
 }
 
 /// Ends the receiver of [`follow`] after the lines that it already has.
 pub fn end() {
-    *FOLLOWER.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    *FOLLOWER.lock() = None;
 }
 
 impl Event {

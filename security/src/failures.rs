@@ -4,9 +4,10 @@
 //! and the error of the request can name the cause.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 
 use crate::clock::is_about_dates;
@@ -32,13 +33,13 @@ impl Failures {
     /// Notes the error of a handshake, if it has the cause.
     pub(crate) fn note(&self, error: &io::Error) {
         if error.get_ref().and_then(|inside| inside.downcast_ref::<Error>()).is_some_and(self.has_cause) {
-            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.last.lock() = Some(Instant::now());
         }
     }
 
     /// Returns true if such a handshake has failed within the last [`RECENT`].
     pub(crate) fn are_recent(&self) -> bool {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|last| last.elapsed() < RECENT)
+        self.last.lock().is_some_and(|last| last.elapsed() < RECENT)
     }
 }
 

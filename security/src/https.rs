@@ -19,10 +19,11 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::crypto::aws_lc_rs::{default_provider, kx_group};
@@ -114,7 +115,7 @@ impl HttpsServer {
 
     fn acceptor(&self) -> io::Result<TlsAcceptor> {
         let (keys, now) = (self.keyring.keys(), unix_time());
-        let mut issued = self.issued.lock().expect("nobody panics under this lock");
+        let mut issued = self.issued.lock();
         if let Some(issued) = &*issued
             && Arc::ptr_eq(&issued.keys, &keys)
             && (issued.at..issued.at + RENEW_AFTER).contains(&now)

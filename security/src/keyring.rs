@@ -9,10 +9,11 @@
 //! * [`Keyring::reload`] replaces all keys at once, or none.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use aws_lc_rs::hmac;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
@@ -245,7 +246,7 @@ impl Keyring {
     }
 
     pub(crate) fn names(&self) -> MutexGuard<'_, Names> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     /// Returns a watch of the keys.

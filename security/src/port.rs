@@ -7,8 +7,9 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -103,7 +104,7 @@ impl PortServer {
 
     /// Returns the content of the files, after it has read the changed ones.
     fn content(&self) -> MutexGuard<'_, Content> {
-        let mut content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.lock();
         for stamp in &self.stamps {
             stamp.if_changed(|_| match Content::read(&self.files).and_then(|new| new.if_valid(&self.files)) {
                 Ok(new) => *content = new,

@@ -2,7 +2,8 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// A file with the version of it that was read last.
 #[derive(Debug)]
@@ -26,7 +27,7 @@ impl FileStamp {
     /// Calls `read` if the file has changed since the last call. Other callers wait until it returns. A missing file is
     /// no change, and neither is a pipe, which can be read only once.
     pub fn if_changed(&self, read: impl FnOnce(&Path)) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         let now = version(&self.path);
         if now.is_some() && now != *seen {
             *seen = now;

@@ -14,10 +14,11 @@ use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -156,7 +157,7 @@ impl Tls {
     /// Returns the present certificate. Issues a new one if that is necessary.
     fn issued(&self) -> io::Result<Arc<Issued>> {
         let (keys, now) = (self.keyring.keys(), (self.clock.0)());
-        let mut issued = self.issued.lock().expect("nobody panics under this lock");
+        let mut issued = self.issued.lock();
         if let Some(issued) = &*issued
             && Arc::ptr_eq(&issued.keys, &keys)
             // If the clock was set back, the certificate may not be valid yet.

@@ -3,13 +3,14 @@
 //! Every call must get its answer, so the history has no unknown outcomes. The history of each account ends with a read
 //! of its balance. It is therefore linearizable only if every acknowledged transfer happened once, and no refused one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use harness::Settings;
 use lab::actors::{Account, AccountMessage};
+use parking_lot::Mutex;
 use protocol::Profile;
 use protocol::linearizability::{History, Model, Timed};
 use rand::{random_bool, random_range};
@@ -62,7 +63,7 @@ fn every_transfer_happens_once_under_kills_pauses_cuts_and_a_rolling_restart() {
         tellers.stop(cluster);
 
         let final_sum = cluster.wait(bank.call_all(AccountMessage::Balance));
-        let history = bank.history.lock().unwrap();
+        let history = bank.history.lock();
         assert_eq!(history.check(|_| Balance), Ok(0), "every history is checked, and is linearizable");
         assert_eq!(final_sum, sum);
         eprintln!("bank: {} operations are linearizable", history.len());
@@ -110,7 +111,7 @@ impl Bank {
             Err(error) => panic!("{message:?} to {account}: {error:?}"),
         };
         let end = Some(self.clock.fetch_add(1, Ordering::SeqCst));
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         if let (AccountMessage::Transfer { to, amount }, Some(_)) = (&message, reply) {
             // The deposit enters its mailbox when the reply is recorded. So it precedes all calls that begin later.
             history.add(to.clone(), Timed { begin, end, act: Act::Received(*amount) });

@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use api::types::{NewTask, NewTasks, RecordedTasks};
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
@@ -36,14 +37,14 @@ impl OnTerminal {
             let mut bytes = [0; 4096];
             // Reading fails when the last process has closed the terminal.
             while let Ok(count @ 1..) = screen.read(&mut bytes) {
-                written.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&bytes[..count]);
+                written.lock().extend_from_slice(&bytes[..count]);
             }
         });
         Self { running, keys, shown }
     }
 
     fn text(&self) -> String {
-        String::from_utf8_lossy(&self.shown.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
+        String::from_utf8_lossy(&self.shown.lock()).into_owned()
     }
 
     fn until(&self, cluster: &TestCluster, said: &str) {

@@ -10,9 +10,11 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::support::{TestCluster, lan, put, sized, skipped};
 
@@ -129,7 +131,7 @@ struct Writers {
 
 impl Writers {
     fn start(cluster: &TestCluster) -> Self {
-        let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::default()));
+        let (is_over, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(BTreeSet::new())));
         let write = |(writer, http): (usize, api::client::Cluster)| {
             let (is_over, acknowledged) = (Arc::clone(&is_over), Arc::clone(&acknowledged));
             let http = http.timeout(Duration::from_secs(1));
@@ -140,7 +142,7 @@ impl Writers {
                     }
                     let key = format!("w{writer}-{number}");
                     if http.send(put(&key, &key)).await.is_ok() {
-                        lock(&acknowledged).insert(key);
+                        acknowledged.lock().insert(key);
                     } else {
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }
@@ -153,7 +155,7 @@ impl Writers {
 
     /// Returns the number of acknowledged writes.
     fn count(&self) -> usize {
-        lock(&self.acknowledged).len()
+        self.acknowledged.lock().len()
     }
 
     /// Stops the clients. Returns the keys that were acknowledged.
@@ -162,12 +164,8 @@ impl Writers {
         for task in self.tasks {
             cluster.wait(task).expect("it ends");
         }
-        std::mem::take(&mut lock(&self.acknowledged))
+        std::mem::take(&mut self.acknowledged.lock())
     }
-}
-
-fn lock(keys: &Mutex<BTreeSet<String>>) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
-    keys.lock().expect("nobody panics while it is held")
 }
 
 /// A mounted file system that loses its unsynced data on command. It is unmounted when this is dropped.

@@ -3,12 +3,13 @@
 //! The answers must be linearizable: one register per key could have given them, no matter what happened to the
 //! cluster.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use axum::http::Method;
+use parking_lot::Mutex;
 use protocol::Revision;
 use protocol::linearizability::{History, Register, RegisterAct, Timed, WriteAnswer};
 use protocol::state::Expect;
@@ -71,7 +72,7 @@ impl Clients {
 
     /// Returns the errors of all requests that failed or have an unknown outcome so far.
     pub fn failures(&self) -> Vec<String> {
-        self.clock.failures.lock().expect("no thread panics with it").clone()
+        self.clock.failures.lock().clone()
     }
 
     /// Waits for more answers, twenty for each key on average. Then stops the clients and checks their records.
@@ -97,7 +98,7 @@ impl Clock {
     }
 
     fn fail(&self, error: &Diagnostic) {
-        self.failures.lock().expect("no thread panics with it").push(format!("{error:?}"));
+        self.failures.lock().push(format!("{error:?}"));
     }
 }
 

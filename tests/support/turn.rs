@@ -8,10 +8,11 @@
 //! light test.
 
 use std::num::NonZero;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_gettime};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The permission to run processes. It is returned when it is dropped, also by a test that fails.
@@ -24,7 +25,7 @@ impl Turn {
     pub fn take() -> Self {
         static ENTRANCE: Mutex<()> = Mutex::new(());
         // One test enters at a time, so that the next one sees its load.
-        let _entrance = ENTRANCE.lock().expect("no thread panics with it");
+        let _entrance = ENTRANCE.lock();
         let turn = Self::from_queue(&LIGHT);
         // One test always runs, however busy other programs are.
         while light_tests() > 1 && is_machine_full() {

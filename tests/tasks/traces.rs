@@ -1,9 +1,10 @@
 //! Tests of traces, with real processes and a collector on loopback.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::command_line::{err, out};
@@ -42,12 +43,11 @@ fn one_trace_leads_from_the_caller_through_a_failover_to_the_result() {
     ledger.open();
     let output = cluster.ended(&out(&submitted)).output.expect("it has printed its span");
 
-    let named = |name: &str| -> Vec<Value> {
-        spans.lock().expect("no panic").iter().filter(|span| span["name"] == name).cloned().collect()
-    };
+    let named =
+        |name: &str| -> Vec<Value> { spans.lock().iter().filter(|span| span["name"] == name).cloned().collect() };
     cluster.until("all spans arrive", || ["submit", "attempt", "result"].map(|name| named(name).len()) == [1, 2, 1]);
     let (submit, attempts, result) = (&named("submit")[0], named("attempt"), &named("result")[0]);
-    assert!(spans.lock().expect("no panic").iter().all(|span| span["traceId"] == TRACE && span["traceState"] == STATE));
+    assert!(spans.lock().iter().all(|span| span["traceId"] == TRACE && span["traceState"] == STATE));
     assert!(output.contains(STATE), "{output}");
     assert_eq!(submit["parentSpanId"], CALLER);
     assert!(attempts.iter().all(|attempt| attempt["parentSpanId"] == submit["spanId"]), "{attempts:#?}");
@@ -70,7 +70,7 @@ async fn collect(listener: std::net::TcpListener, spans: Arc<Mutex<Vec<Value>>>)
         let is_ours = |resource: &Value| resource["resource"].to_string().contains(r#""orders""#);
         let scopes =
             list(&sent, "resourceSpans").into_iter().filter(is_ours).flat_map(|resource| list(&resource, "scopeSpans"));
-        spans.lock().expect("no panic").extend(scopes.flat_map(|scope| list(&scope, "spans")));
+        spans.lock().extend(scopes.flat_map(|scope| list(&scope, "spans")));
     };
     listener.set_nonblocking(true).expect("it is a socket");
     let listener = tokio::net::TcpListener::from_std(listener).expect("there is a runtime");

@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use api::types::{Delivery, NewTask, TaskState};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, post};
 use axum::{Json, Router};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::command_line::{ask, err, out};
@@ -98,7 +99,7 @@ async fn refuse_reports(
     Json(body): Json<Value>,
 ) -> (StatusCode, Json<Value>) {
     if verb == "complete" || verb == "fail" {
-        reports.lock().expect("no thread has panicked").push((verb, body));
+        reports.lock().push((verb, body));
         let problem = json!({ "type": "about:blank#too-large", "code": "too-large", "detail": "it is too large" });
         return (StatusCode::PAYLOAD_TOO_LARGE, Json(problem));
     }
@@ -136,7 +137,7 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
         tokio::time::timeout(TIMEOUT, left.recv()).await.expect("the worker hands the attempt back by leaving");
     });
     assert_eq!(std::fs::read_to_string(folder.path().join("runs")).expect("it has run"), "paid\n");
-    let reports = reports.lock().expect("no thread has panicked");
+    let reports = reports.lock();
     assert_eq!(reports.iter().map(|(verb, _)| verb).collect::<Vec<_>>(), ["complete", "fail"]);
     assert_eq!(reports[1].1["message"], "the result was refused: it is too large");
     assert_eq!(reports[1].1["retry"], false);

@@ -10,9 +10,10 @@ mod directory;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use protocol::archive::{ArchiveSettings, Health, Keeper, Losses, Work};
 use protocol::effects::Effects;
 use tokio::sync::oneshot;
@@ -90,7 +91,7 @@ impl ArchiveHandle {
     /// The reason why a file cannot be changed.
     pub async fn await_erasures(&self) -> Result<(), String> {
         let (reply, outcome) = oneshot::channel();
-        self.inbox().erasers.push(reply);
+        self.0.inbox.lock().erasers.push(reply);
         self.0.has_work.notify_one();
         outcome.await.unwrap_or_else(|_| Err("the node is stopping".into()))
     }
@@ -98,13 +99,13 @@ impl ArchiveHandle {
     /// Returns true if this node has all files of the archive that are not lost.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        !self.inbox().is_behind
+        !self.0.inbox.lock().is_behind
     }
 
     /// Returns the reason why this node cannot keep its copy of the archive, if there is one.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.inbox().failure.clone()
+        self.0.inbox.lock().failure.clone()
     }
 
     /// Passes work on to the thread. Reads that find no room are refused.
@@ -112,7 +113,7 @@ impl ArchiveHandle {
         if work.is_empty() {
             return;
         }
-        let (mut inbox, mut effects) = (self.inbox(), Effects::new());
+        let (mut inbox, mut effects) = (self.0.inbox.lock(), Effects::new());
         for item in work {
             match item {
                 Work::Follow(_) => {
@@ -136,8 +137,8 @@ impl ArchiveHandle {
         loop {
             let wait = outbound.clock().until(keeper.next_deadline()).min(WAIT_MAX);
             let is_idle = |inbox: &mut Inbox| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
-            let waited = self.0.has_work.wait_timeout_while(self.inbox(), wait, is_idle);
-            let (mut inbox, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut inbox = self.0.inbox.lock();
+            self.0.has_work.wait_while_for(&mut inbox, is_idle, wait);
             if inbox.is_closed {
                 return inbox.erasers.clear();
             }
@@ -146,7 +147,7 @@ impl ArchiveHandle {
             drop(inbox);
             keeper.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
-            let mut inbox = self.inbox();
+            let mut inbox = self.0.inbox.lock();
             let has_news = inbox.work.iter().any(|work| matches!(work, Work::Follow(_)));
             inbox.is_behind = has_news || keeper.is_catching_up(outbound.clock().now());
             let health = keeper.health();
@@ -164,12 +165,8 @@ impl ArchiveHandle {
     }
 
     fn close(&self) {
-        self.inbox().is_closed = true;
+        self.0.inbox.lock().is_closed = true;
         self.0.has_work.notify_one();
-    }
-
-    fn inbox(&self) -> MutexGuard<'_, Inbox> {
-        self.0.inbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,10 +12,11 @@
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use protocol::{ClusterId, Incarnation, NodeId, wire};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
@@ -166,7 +167,7 @@ impl Link {
 
     /// Reports the link as up, once, when its connection is ready.
     pub(super) fn raise(&self) {
-        self.raise_locked(&mut self.lock());
+        self.raise_locked(&mut self.state.lock());
     }
 
     pub(super) fn send(&self, class: Class, body: Bytes) -> Result<(), SendError> {
@@ -174,7 +175,7 @@ impl Link {
         if body.len() > longest {
             return Err(SendError::TooLong { len: body.len() });
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.phase != Phase::Up || (class == Class::Application && !self.wire.takes_application()) {
             return Err(SendError::NoLink);
         }
@@ -205,7 +206,7 @@ impl Link {
         if class != Class::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
             return self.send(class, body).map(|()| false);
         }
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let State { phase: Phase::Up, outgoing, bundle, .. } = &mut *state else { return Err(SendError::NoLink) };
         let outgoing = &mut outgoing[class as usize];
         if !outgoing.take(body.len()) {
@@ -221,13 +222,13 @@ impl Link {
 
     /// Sends the gathered messages.
     pub(super) fn flush(&self) {
-        self.put_bundle(&mut self.lock().bundle);
+        self.put_bundle(&mut self.state.lock().bundle);
     }
 
     /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
     /// closed.
     pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<Heard, Closed> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         // The peer may see the link ready earlier than this side.
         self.raise_locked(&mut state);
         if !matches!(state.phase, Phase::Up | Phase::Leaving) {
@@ -258,7 +259,7 @@ impl Link {
 
     /// Gives back the credit of a message that the consumer has handled.
     pub(super) fn free(&self, class: Class, held: Total) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_due = state.incoming[class as usize].ledger.free(held.messages, held.bytes);
         if is_due && matches!(state.phase, Phase::Up | Phase::Leaving) {
             self.announce(&mut state, class);
@@ -277,7 +278,7 @@ impl Link {
 
     /// Sends a frame without new information.
     pub(super) fn nudge(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.phase == Phase::Up {
             self.announce(&mut state, Class::Control);
         }
@@ -286,7 +287,7 @@ impl Link {
     /// Sends the leave message when no piece waits any more. Returns false if pieces still wait and the caller must try
     /// again.
     pub(super) fn leave(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.phase != Phase::Up {
             return true;
         }
@@ -301,7 +302,7 @@ impl Link {
 
     /// Closes the link, and reports it if it was reported as up. Returns false if it was closed before.
     pub(super) fn close(&self, why: Closed) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let phase = mem::replace(&mut state.phase, Phase::Closed);
         state.bundle = Bundle::default();
         for outgoing in &mut state.outgoing {
@@ -333,16 +334,16 @@ impl Link {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.lock().phase == Phase::Up
+        self.state.lock().phase == Phase::Up
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.lock().phase == Phase::Closed
+        self.state.lock().phase == Phase::Closed
     }
 
     /// Returns the reason why the link ended, if it was up before.
     pub(super) fn ended_by(&self) -> Option<Closed> {
-        self.lock().ended_by
+        self.state.lock().ended_by
     }
 
     pub(super) fn silent_for(&self) -> Duration {
@@ -355,12 +356,12 @@ impl Link {
 
     /// Marks the link as stalled until the byte at this position is acknowledged. Returns true if that is new.
     pub(super) fn mark_stalled(&self, position: u64) -> bool {
-        self.lock().stalled_at.replace(position) != Some(position)
+        self.state.lock().stalled_at.replace(position) != Some(position)
     }
 
     /// Returns true if the link is stalled, so that a new connection should replace it.
     pub(super) fn is_stalled(&self) -> bool {
-        let stalled_at = self.lock().stalled_at;
+        let stalled_at = self.state.lock().stalled_at;
         stalled_at.is_some() && stalled_at == self.first_unacknowledged()
     }
 
@@ -460,7 +461,7 @@ impl Link {
         self.note_stir(&body);
         let envelope = Envelope {
             version: VERSION,
-            cluster: *self.common.cluster.read().expect("nobody panics under this lock"),
+            cluster: *self.common.cluster.read(),
             from: self.common.node,
             from_incarnation: self.common.incarnation,
             to: self.peer.node,
@@ -481,10 +482,6 @@ impl Link {
 
     fn report(&self, event: LinkEvent) {
         let _ = self.common.events.send(Item::Event(event));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics under this lock")
     }
 }
 

@@ -14,10 +14,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::{ClusterId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -87,7 +88,7 @@ impl Hub {
         self.kill(identity.node);
         let node = identity.node;
         let (table, inbox) = Table::new(identity);
-        let mut world = self.lock();
+        let mut world = self.world.lock();
         world.next_port += 1;
         let addr = addr.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, world.next_port)));
         let member = Member { table: table.clone(), addr, targets: Vec::new(), said: BTreeMap::new() };
@@ -99,7 +100,7 @@ impl Hub {
 
     /// Cuts the connection between two nodes in both directions. Neither node is told.
     pub fn cut(&self, a: NodeId, b: NodeId) {
-        if self.lock().cuts.insert(pair(a, b)) {
+        if self.world.lock().cuts.insert(pair(a, b)) {
             self.give_up_later(a, b);
         }
         self.changed();
@@ -108,12 +109,12 @@ impl Hub {
     /// Returns true if the connection between two nodes is cut.
     #[must_use]
     pub fn is_cut(&self, a: NodeId, b: NodeId) -> bool {
-        self.lock().cuts.contains(&pair(a, b))
+        self.world.lock().cuts.contains(&pair(a, b))
     }
 
     /// Connects two nodes again.
     pub fn heal(&self, a: NodeId, b: NodeId) {
-        self.lock().cuts.remove(&pair(a, b));
+        self.world.lock().cuts.remove(&pair(a, b));
         self.changed();
         self.reconcile();
     }
@@ -127,38 +128,38 @@ impl Hub {
 
     /// Connects all nodes again.
     pub fn heal_all(&self) {
-        self.lock().cuts.clear();
+        self.world.lock().cuts.clear();
         self.changed();
         self.reconcile();
     }
 
     /// Delays everything between two nodes, in both directions.
     pub fn lag(&self, a: NodeId, b: NodeId, lag: Duration) {
-        self.lock().lags.insert(pair(a, b), lag);
+        self.world.lock().lags.insert(pair(a, b), lag);
     }
 
     /// Ends a node as SIGKILL would. Its inbox ends. The other nodes notice it if they can reach it.
     pub fn kill(&self, node: NodeId) {
-        let Some(member) = self.lock().members.remove(&node) else { return };
+        let Some(member) = self.world.lock().members.remove(&node) else { return };
         member.table.end();
         self.changed();
     }
 
     /// Removes a node, unless a newer process of it has joined meanwhile.
     fn forget(&self, node: NodeId, table: &Arc<Table>) {
-        let mut world = self.lock();
+        let mut world = self.world.lock();
         if world.members.get(&node).is_some_and(|member| Arc::ptr_eq(&member.table, table)) {
             world.members.remove(&node);
         }
     }
 
     fn others(&self, node: NodeId) -> Vec<NodeId> {
-        self.lock().members.keys().copied().filter(|other| *other != node).collect()
+        self.world.lock().members.keys().copied().filter(|other| *other != node).collect()
     }
 
     /// Makes every link that a node wants and that is possible.
     fn reconcile(&self) {
-        let mut world = self.lock();
+        let mut world = self.world.lock();
         let wishes: Vec<(NodeId, Target)> = world
             .members
             .iter()
@@ -218,7 +219,7 @@ impl Hub {
     ) {
         let ends = pair(from, table.identity.node);
         while let Some((sent, parcel)) = parcels.recv().await {
-            let lag = self.lock().lags.get(&ends).copied();
+            let lag = self.world.lock().lags.get(&ends).copied();
             if let Some(lag) = lag {
                 tokio::time::sleep_until(sent + lag).await;
             }
@@ -239,7 +240,7 @@ impl Hub {
     /// Waits until the two nodes are not cut apart.
     async fn passable(&self, ends: (NodeId, NodeId)) {
         let mut changes = self.changes.subscribe();
-        while self.lock().cuts.contains(&ends) {
+        while self.world.lock().cuts.contains(&ends) {
             if changes.changed().await.is_err() {
                 return;
             }
@@ -248,7 +249,7 @@ impl Hub {
 
     /// Reports evidence of death to the owner of `table` if no node is at the peer's address any more.
     fn probe(&self, table: &Table, peer: Peer) {
-        let is_there = self.lock().members.values().any(|member| member.addr == peer.addr);
+        let is_there = self.world.lock().members.values().any(|member| member.addr == peer.addr);
         if !is_there && peer.role == Role::Node {
             table.report(LinkEvent::Evidence { node: peer.node, incarnation: peer.incarnation });
         }
@@ -261,7 +262,7 @@ impl Hub {
             let healed = hub.passable(pair(a, b));
             if tokio::time::timeout(hub.idle, healed).await.is_err() {
                 let tables: Vec<Arc<Table>> =
-                    [a, b].iter().filter_map(|node| Some(hub.lock().members.get(node)?.table.clone())).collect();
+                    [a, b].iter().filter_map(|node| Some(hub.world.lock().members.get(node)?.table.clone())).collect();
                 for table in tables {
                     let other = if table.identity.node == a { b } else { a };
                     table.close_node(other, Closed::Idle);
@@ -283,10 +284,6 @@ impl Hub {
 
     fn changed(&self) {
         self.changes.send_modify(|change| *change += 1);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, World> {
-        self.world.lock().expect("nobody panics under this lock")
     }
 }
 
@@ -338,7 +335,7 @@ impl Links for MemoryLinks {
     }
 
     fn set_targets(&self, targets: Vec<Target>) {
-        if let Some(member) = self.hub.lock().members.get_mut(&self.table.identity.node) {
+        if let Some(member) = self.hub.world.lock().members.get_mut(&self.table.identity.node) {
             member.targets = targets;
         }
         self.hub.reconcile();
@@ -421,7 +418,11 @@ impl Wire for MemoryWire {
 
     fn silent_for(&self) -> Duration {
         // The sessions on a healthy socket send pings, so only a cut one is silent.
-        if self.hub.lock().cuts.contains(&pair(self.ends.0, self.ends.1)) { self.hub.idle } else { Duration::ZERO }
+        if self.hub.world.lock().cuts.contains(&pair(self.ends.0, self.ends.1)) {
+            self.hub.idle
+        } else {
+            Duration::ZERO
+        }
     }
 }
 

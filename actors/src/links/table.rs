@@ -11,10 +11,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{self, AtomicU64};
-use std::sync::{Arc, Mutex, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
 use protocol::{ClusterId, Incarnation, NodeId};
 use tokio::sync::mpsc;
 
@@ -84,7 +85,7 @@ impl Table {
         let Newcomer { node, incarnation, role, addr, name, peers_name } = newcomer;
         let peer = Peer { node, incarnation, role, generation, addr };
         let link = Link::new(peer, (name, peers_name), dialler, self.common.clone(), wire);
-        let mut all = self.all.write().expect("nobody panics under this lock");
+        let mut all = self.all.write();
         if all.is_shut || all.current.get(&node).is_some_and(|old| self.is_preferred(old, &link)) {
             return None;
         }
@@ -98,7 +99,7 @@ impl Table {
 
     /// Closes a link. Returns false if it was closed before.
     pub(super) fn close(&self, link: &Arc<Link>, why: Closed) -> bool {
-        let mut all = self.all.write().expect("nobody panics under this lock");
+        let mut all = self.all.write();
         if all.current.get(&link.peer.node).is_some_and(|current| Arc::ptr_eq(current, link)) {
             all.current.remove(&link.peer.node);
             all.ended.retain(|old| old.strong_count() > 0);
@@ -131,13 +132,13 @@ impl Table {
     pub(super) fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
         let link = self.link(to).ok_or(SendError::NoLink)?;
         if link.gather(class, body)? {
-            self.unflushed.lock().expect("nobody panics under this lock").push(link);
+            self.unflushed.lock().push(link);
         }
         Ok(())
     }
 
     pub(super) fn flush(&self) {
-        self.unflushed.lock().expect("nobody panics under this lock").drain(..).for_each(|link| link.flush());
+        self.unflushed.lock().drain(..).for_each(|link| link.flush());
     }
 
     /// Handles a frame from any connection.
@@ -152,7 +153,7 @@ impl Table {
         };
         let cluster = self.cluster();
         if cluster == ClusterId::NONE && envelope.cluster != ClusterId::NONE {
-            *self.peers_cluster.lock().expect("nobody panics under this lock") = envelope.cluster;
+            *self.peers_cluster.lock() = envelope.cluster;
             link.peers_cluster.get_or_init(|| envelope.cluster);
         }
         if !are_compatible(cluster, envelope.cluster) {
@@ -173,15 +174,15 @@ impl Table {
     }
 
     pub(super) fn set_cluster(&self, cluster: ClusterId) {
-        *self.common.cluster.write().expect("nobody panics under this lock") = cluster;
+        *self.common.cluster.write() = cluster;
     }
 
     pub(super) fn cluster(&self) -> ClusterId {
-        *self.common.cluster.read().expect("nobody panics under this lock")
+        *self.common.cluster.read()
     }
 
     pub(super) fn peers_cluster(&self) -> ClusterId {
-        *self.peers_cluster.lock().expect("nobody panics under this lock")
+        *self.peers_cluster.lock()
     }
 
     pub(super) fn cluster_of(&self, node: NodeId) -> Option<ClusterId> {
@@ -189,16 +190,16 @@ impl Table {
     }
 
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.all.read().expect("nobody panics under this lock").current.get(&node).cloned()
+        self.all.read().current.get(&node).cloned()
     }
 
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
-        self.all.read().expect("nobody panics under this lock").current.values().cloned().collect()
+        self.all.read().current.values().cloned().collect()
     }
 
     /// Returns true if the peer of a link claims to listen at `addr`.
     pub(super) fn has_link_to(&self, addr: SocketAddr) -> bool {
-        self.all.read().expect("nobody panics under this lock").current.values().any(|link| link.peer.addr == addr)
+        self.all.read().current.values().any(|link| link.peer.addr == addr)
     }
 
     pub(super) fn peers(&self) -> Vec<Peer> {
@@ -223,12 +224,12 @@ impl Table {
 
     /// Closes all links and ends the inbox.
     pub(super) fn end(&self) {
-        self.all.write().expect("nobody panics under this lock").is_shut = true;
+        self.all.write().is_shut = true;
         for link in self.links() {
             self.close(&link, Closed::BySelf);
         }
         // Another thread may have removed a link from the table, and not have reported its end yet.
-        let removed = self.all.read().expect("nobody panics under this lock").ended.clone();
+        let removed = self.all.read().ended.clone();
         for link in removed.iter().filter_map(Weak::upgrade) {
             link.close(Closed::BySelf);
         }
@@ -303,7 +304,7 @@ mod tests {
             !self.is_old_peer
         }
         fn put(&self, frame: Vec<u8>) {
-            self.sent.lock().unwrap().push(Envelope::decode(&frame).unwrap().body);
+            self.sent.lock().push(Envelope::decode(&frame).unwrap().body);
         }
         fn cut(&self) {}
         fn silent_for(&self) -> Duration {
@@ -391,7 +392,7 @@ mod tests {
             let (table, _inbox, _) = linked_over(&tape);
             sent.into_iter().for_each(|(class, text)| table.gather(NodeId(2), class, text.into()).unwrap());
             table.flush();
-            assert_eq!(*tape.sent.lock().unwrap(), expected);
+            assert_eq!(*tape.sent.lock(), expected);
         }
     }
 
@@ -420,7 +421,7 @@ mod tests {
             let accepted = (0..).take_while(|_| sender.gather(NodeId(2), Class::Data, message.clone()).is_ok()).count();
             assert_eq!(accepted as u64, limit(Class::Data).bytes / cost(len));
             sender.flush();
-            for body in tape.sent.lock().unwrap().drain(..) {
+            for body in tape.sent.lock().drain(..) {
                 receiver.receive(&Envelope { body, ..good.clone() }.encode());
             }
             assert_eq!(inbox.len(), accepted);

@@ -68,12 +68,12 @@ impl Router {
     /// Stops relaying batches, and waits until other processes no longer send to this node or through it, for at most
     /// [`DRAIN_MAX`].
     pub(crate) async fn drain(&self) {
-        self.lock().begin_drain();
+        self.0.lock().begin_drain();
         let silence = async {
             let mut seen = 0;
             loop {
                 {
-                    let mut tables = self.lock();
+                    let mut tables = self.0.lock();
                     let served = tables.shutdown.served;
                     if std::mem::replace(&mut seen, served) == served && tables.shutdown.is_confirmed() {
                         return;

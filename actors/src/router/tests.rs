@@ -115,7 +115,7 @@ async fn a_node_that_has_drained_gets_no_batch_from_a_sender_that_was_silent() {
     let [leaving, sender] = chain([Role::Node, Role::Client]).await;
     let ((host, _requests), (port, mut responses)) = (leaving.router.open(1), sender.router.open(2));
     leaving.router.drain().await;
-    assert!(leaving.router.lock().shutdown.is_confirmed(), "the sender has confirmed");
+    assert!(leaving.router.0.lock().shutdown.is_confirmed(), "the sender has confirmed");
 
     port.send(host.address, request(2, 0));
     let Ok(Delivery::Frame(_, bounce, _)) = responses.try_recv() else { panic!("the batch has taken the link") };
@@ -125,7 +125,7 @@ async fn a_node_that_has_drained_gets_no_batch_from_a_sender_that_was_silent() {
 #[tokio::test]
 async fn an_announcement_holds_only_for_its_own_link() {
     let [_host, sender] = chain([Role::Node; 2]).await;
-    let mut tables = sender.router.lock();
+    let mut tables = sender.router.0.lock();
     let link = tables.peers().next().expect("the two are linked");
     tables.on_leaving(Peer { generation: link.generation + 1, ..link });
     assert!(!tables.is_leaving(link.node));
@@ -133,7 +133,7 @@ async fn an_announcement_holds_only_for_its_own_link() {
     assert!(tables.is_leaving(link.node));
     drop(tables);
     sender.router.on_link_down(link);
-    assert!(!sender.router.lock().is_leaving(link.node));
+    assert!(!sender.router.0.lock().is_leaving(link.node));
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! The durations of the store's commits, from which another thread can tell that the disk is slow or hangs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The progress of the commits at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,20 +23,16 @@ impl CommitTimer {
     /// Runs a commit, and returns its result with its duration.
     pub(super) fn measure<T>(&self, commit: impl FnOnce() -> T) -> (T, Duration) {
         let started = Instant::now();
-        self.lock().1 = Some(started);
+        self.0.lock().1 = Some(started);
         let result = commit();
         let last = started.elapsed();
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         *state = (CommitTimes { finished: state.0.finished + 1, last, pending: None }, None);
         (result, last)
     }
 
     pub(super) fn read(&self) -> CommitTimes {
-        let (times, started) = *self.lock();
+        let (times, started) = *self.0.lock();
         CommitTimes { pending: started.map(|started| started.elapsed()), ..times }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (CommitTimes, Option<Instant>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -27,12 +27,13 @@ use std::io;
 use std::iter::Peekable;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::{Condvar, Mutex};
 use protocol::durable::{Entry, Persist, SnapMeta};
 use protocol::image::Done;
 use protocol::version::Version;
@@ -228,7 +229,7 @@ struct Shared {
 
 impl Shared {
     fn push(&self, job: Job) {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         if queue.is_closed {
             return;
         }
@@ -245,13 +246,13 @@ impl Shared {
     /// Waits for jobs, or until `else_at`, and takes all that are queued. Returns `None` when the queue is closed and
     /// empty.
     fn take(&self, else_at: Option<Instant>) -> Option<Queue> {
-        let mut queue = self.lock();
+        let mut queue = self.queue.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
-            queue = match else_at.map(|at| at.saturating_duration_since(Instant::now())) {
-                None => self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
-                Some(Duration::ZERO) => break,
-                Some(rest) => self.wake.wait_timeout(queue, rest).unwrap_or_else(PoisonError::into_inner).0,
-            };
+            match else_at {
+                None => self.wake.wait(&mut queue),
+                Some(at) if at <= Instant::now() => break,
+                Some(at) => _ = self.wake.wait_until(&mut queue, at),
+            }
         }
         let is_closed = queue.is_closed;
         if is_closed && queue.jobs.is_empty() {
@@ -262,24 +263,19 @@ impl Shared {
 
     /// Accepts no more jobs.
     fn close(&self) {
-        self.lock().is_closed = true;
+        self.queue.lock().is_closed = true;
         self.wake.notify_one();
     }
 
     /// Accepts no more jobs and drops the queued ones.
     fn abandon(&self) {
-        *self.lock() = Queue { is_closed: true, ..Queue::default() };
-    }
-
-    /// Locks the queue. A poisoned lock is accepted, because no code panics while it holds the lock.
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
     }
 }
 
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("queued", &self.lock().jobs.len()).finish()
+        f.debug_struct("Shared").field("queued", &self.queue.lock().jobs.len()).finish()
     }
 }
 

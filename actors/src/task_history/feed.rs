@@ -1,9 +1,10 @@
 //! The bounded queue from the replica and the node to the thread of the history.
 
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use protocol::replica::{Replica, TaskNews};
 use protocol::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
 use protocol::{ClusterId, ClusterTime, NodeId};
@@ -62,7 +63,7 @@ impl HistoryFeed {
 
     /// Adds news, or drops them if too many wait. A client repeats a search that gets no answer.
     pub(super) fn push(&self, mut news: Vec<TaskNews>, position: Position) {
-        let mut round = self.round();
+        let mut round = self.0.round.lock();
         round.position = position;
         if news.is_empty() {
             return;
@@ -83,7 +84,7 @@ impl HistoryFeed {
 
     /// Adds an order, or drops it if too many wait or the thread ends.
     pub(super) fn order(&self, order: Order) {
-        let mut round = self.round();
+        let mut round = self.0.round.lock();
         if !round.is_last && round.orders.len() < ORDERS_MAX {
             round.orders.push(order);
             self.0.is_urgent.notify_one();
@@ -105,13 +106,13 @@ impl HistoryFeed {
     }
 
     pub(super) fn position(&self) -> Position {
-        self.round().position
+        self.0.round.lock().position
     }
 
     /// Waits for urgent news, at most for [`INTERVAL`], and returns all that there are.
     pub(super) fn take(&self) -> Round {
-        let waited = self.0.is_urgent.wait_timeout_while(self.round(), INTERVAL, |round| !round.is_urgent());
-        let (mut waiting, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.round.lock();
+        self.0.is_urgent.wait_while_for(&mut waiting, |round| !round.is_urgent(), INTERVAL);
         let mut round = std::mem::take(&mut *waiting);
         (waiting.position, waiting.is_last) = (round.position, round.is_last);
         round.news.extend(round.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
@@ -120,12 +121,8 @@ impl HistoryFeed {
 
     /// Makes the next round the last one.
     pub(super) fn close(&self) {
-        self.round().is_last = true;
+        self.0.round.lock().is_last = true;
         self.0.is_urgent.notify_one();
-    }
-
-    fn round(&self) -> MutexGuard<'_, Round> {
-        self.0.round.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

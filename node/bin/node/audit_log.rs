@@ -10,13 +10,14 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
 use nix::unistd::AccessFlags;
+use parking_lot::Mutex;
 use security::audit;
 
 use super::log::wait_briefly;
@@ -41,7 +42,7 @@ impl AuditLog {
             let _running = running;
             let mut is_lost = false;
             for line in lines {
-                let file = Arc::clone(&target.lock().unwrap_or_else(PoisonError::into_inner));
+                let file = Arc::clone(&target.lock());
                 let written = (&*file).write_all(format!("{}\n", escaping::json(&line)).as_bytes());
                 if let Err(error) = &written
                     && !is_lost
@@ -74,8 +75,7 @@ impl AuditLog {
         wait_briefly(move || match open(&path) {
             Ok(file) => {
                 // Closing the old file may block, so it is dropped after the lock.
-                let _old =
-                    std::mem::replace(&mut *target.lock().unwrap_or_else(PoisonError::into_inner), Arc::new(file));
+                let _old = std::mem::replace(&mut *target.lock(), Arc::new(file));
             }
             Err(error) => {
                 let path = path.display();
@@ -88,7 +88,7 @@ impl AuditLog {
 impl Drop for AuditLog {
     fn drop(&mut self) {
         audit::end();
-        let writer = self.writer.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let writer = self.writer.get_mut();
         if writer.recv_timeout(LAST_LINES_MAX) == Err(RecvTimeoutError::Timeout) {
             tracing::error!("the audit log does not take its last lines, so they are lost");
         }

@@ -7,8 +7,10 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 /// The queue. Its thread runs until the process ends.
 pub(crate) struct LineQueue {
@@ -42,7 +44,7 @@ impl LineQueue {
 
     /// Adds a line, or drops it if the queue is full.
     pub(crate) fn push(&self, line: Vec<u8>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.bytes >= BYTES_MAX {
             return state.note_dropped();
         }
@@ -55,16 +57,19 @@ impl LineQueue {
 
     /// Waits until all lines are written, for at most `limit`. Returns true if they are.
     pub(crate) fn flush(&self, limit: Duration) -> bool {
-        let waited = self.drained.wait_timeout_while(self.lock(), limit, |state| state.bytes > 0);
-        waited.unwrap_or_else(PoisonError::into_inner).0.bytes == 0
+        let mut state = self.state.lock();
+        self.drained.wait_while_for(&mut state, |state| state.bytes > 0, limit);
+        state.bytes == 0
     }
 
     fn write_all(&self, mut output: impl Write, report: impl Fn(u64)) {
         loop {
-            let waited = self.filled.wait_while(self.lock(), |state| state.lines.is_empty());
-            let Some(line) = waited.unwrap_or_else(PoisonError::into_inner).lines.pop_front() else { continue };
+            let mut state = self.state.lock();
+            self.filled.wait_while(&mut state, |state| state.lines.is_empty());
+            let Some(line) = state.lines.pop_front() else { continue };
+            drop(state);
             let is_written = output.write_all(&line).is_ok();
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if !is_written {
                 state.note_dropped();
             } else if state.dropped > 0 && state.bytes < BYTES_MAX / 2 {
@@ -72,17 +77,13 @@ impl LineQueue {
                 // The report is a log line itself.
                 drop(state);
                 report(dropped);
-                state = self.lock();
+                state = self.state.lock();
             }
             state.bytes -= line.len();
             if state.bytes == 0 {
                 self.drained.notify_all();
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,16 +10,14 @@
 
 use std::io;
 use std::process::{Child, Command};
-use std::sync::{Mutex, OnceLock, mpsc};
+use std::sync::{OnceLock, mpsc};
+
+use parking_lot::Mutex;
 
 /// Starts a child from the thread that lives as long as this process.
 pub(super) fn spawn(command: Command) -> io::Result<Child> {
     let (answer, answered) = mpsc::channel();
-    orders()
-        .lock()
-        .expect("nothing can panic while it is held")
-        .send(Order { command, answer })
-        .expect("the thread never ends");
+    orders().lock().send(Order { command, answer }).expect("the thread never ends");
     answered.recv().expect("the thread answers every order")
 }
 

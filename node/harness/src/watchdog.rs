@@ -6,14 +6,13 @@
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 
 use nix::unistd::Pid;
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 
 /// Starts the watchdog, unless it runs already.
 pub(crate) fn start() -> io::Result<()> {
-    let mut watchdog = lock(&WATCHDOG);
+    let mut watchdog = WATCHDOG.lock();
     if watchdog.is_none() {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", SCRIPT, "tenure-watchdog"]).env_clear().current_dir("/");
@@ -35,7 +34,7 @@ pub(crate) fn forget(group: Pid) {
 }
 
 fn tell(order: &str, group: Pid) {
-    if let Some(pipe) = lock(&WATCHDOG).as_mut().and_then(|watchdog| watchdog.stdin.as_mut()) {
+    if let Some(pipe) = WATCHDOG.lock().as_mut().and_then(|watchdog| watchdog.stdin.as_mut()) {
         // This fails only if the watchdog was killed.
         let _ = pipe.write_all(format!("{order} -{group}\n").as_bytes());
     }

@@ -5,11 +5,12 @@
 
 use std::io::{self, PipeReader, Read as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 
 /// A handle with which another thread can abort one [`Launch`](crate::Launch).
 #[derive(Clone, Debug, Default)]
@@ -29,7 +30,7 @@ impl Abort {
     /// Prevents the start, or kills the child that is starting. Has no effect after the start has finished.
     pub fn abort(&self) {
         // The lock keeps the starting thread from returning the child, so no caller can collect it meanwhile.
-        let mut stage = self.stage();
+        let mut stage = self.0.lock();
         let mut id = [0; size_of::<i32>()];
         if let Stage::Starting(pipe) = &mut *stage
             && pipe.read_exact(&mut id).is_ok()
@@ -43,17 +44,13 @@ impl Abort {
     /// process group.
     pub(crate) fn guard<T>(&self, start: impl FnOnce(BorrowedFd<'_>) -> io::Result<T>) -> io::Result<T> {
         let (reader, writer) = io::pipe()?;
-        match &mut *self.stage() {
+        match &mut *self.0.lock() {
             Stage::Aborted => return Err(Errno::ECANCELED.into()),
             stage => *stage = Stage::Starting(reader),
         }
         let started = start(writer.as_fd());
         drop(writer);
-        *self.stage() = Stage::Finished;
+        *self.0.lock() = Stage::Finished;
         started
-    }
-
-    fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

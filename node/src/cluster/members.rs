@@ -7,11 +7,12 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
 use membership::{Event, MemberState, Membership, View};
+use parking_lot::Mutex;
 use protocol::NodeId;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -126,7 +127,7 @@ impl Sightings {
 
     /// Applies an event and sends it to all streams.
     pub(crate) fn note(&self, event: &Event) {
-        let mut view = self.lock();
+        let mut view = self.view.lock();
         let is_wanted = self.events.receiver_count() > 0 && is_visible(event, &view);
         event.apply(&mut view);
         if is_wanted && let Some(event) = told(event, &view) {
@@ -144,12 +145,8 @@ impl Sightings {
 
     /// Returns a snapshot, and a receiver for all later events.
     fn listen(&self) -> (MemberEvent, broadcast::Receiver<MemberEvent>) {
-        let view = self.lock();
+        let view = self.view.lock();
         (MemberEvent::Snapshot(member_tags::rows(&view)), self.events.subscribe())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, View> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

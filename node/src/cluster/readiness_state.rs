@@ -1,13 +1,13 @@
 //! The state that a node keeps between two checks of its readiness. The conditions are in `readiness`.
 
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use actors::store::StoreHandle;
 use api::diagnostic::{Code, Diagnostic};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use sdk::actors::host::Joining;
 
 use crate::cluster::symptoms::SLOW_DISK_HINT;
@@ -59,7 +59,7 @@ impl Disk {
     async fn failure(&self, timeout: Duration) -> Option<Diagnostic> {
         let store = self.store.as_ref()?;
         let (since, sign) = {
-            let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut signs = self.signs.lock();
             if signs.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
                 return None;
             }
@@ -69,7 +69,7 @@ impl Disk {
         let rest = DISK_MAX.saturating_sub(since.elapsed()).min(timeout);
         match tokio::time::timeout(rest, sign).await {
             Ok(true) => {
-                let mut signs = self.signs.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut signs = self.signs.lock();
                 *signs = Signs { last: Some(Instant::now()), next: None };
                 None
             }

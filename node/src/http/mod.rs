@@ -38,9 +38,10 @@ mod tasks;
 
 use std::net::SocketAddr;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
 use sdk::error::StartError;
 use sdk::os::service_thread::vital;
 use security::Keyring;

@@ -23,10 +23,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::state::{FailureCause, Outcome, Parent};
 use protocol::wire::MAX_VALUE;
@@ -43,7 +44,6 @@ use sdk::handler::task_error::TaskError;
 use sdk::handler::task_logs::{LogOwner, TaskLogs};
 use sdk::handler::traces::AttemptSpan;
 use sdk::handler::waits;
-use sdk::mutex::lock;
 use sdk::tasks::attached::Attachments;
 use sdk::tasks::hooks;
 use tokio::runtime::Handle;
@@ -180,7 +180,7 @@ impl Handlers {
         let ending = Ending::from(self.cancel.child_token());
         let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
         let at_once = stop.at_once.clone();
-        lock(&self.running).insert(fence, stop);
+        self.running.lock().insert(fence, stop);
         let entry = Entry { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
         let owner = run.options.attached_to.zip(attachments.clone());
@@ -249,7 +249,7 @@ impl Handlers {
 
     /// Stops an attempt that has lost its right to run.
     pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
-        if let Some(Stop { ending, at_once }) = lock(&self.running).get(&fence) {
+        if let Some(Stop { ending, at_once }) = self.running.lock().get(&fence) {
             let has_time = match why {
                 AbortCause::Cancelled | AbortCause::TimedOut | AbortCause::Leaving => true,
                 AbortCause::SessionLost => false,
@@ -391,7 +391,7 @@ struct Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        lock(&self.running).remove(&self.fence);
+        self.running.lock().remove(&self.fence);
     }
 }
 
@@ -545,7 +545,7 @@ mod tests {
             .boxed()
         });
         assert_eq!(start(&handlers, "job").await, Ok(Outcome::done(Bytes::from_static(b"in"))));
-        assert!(lock(&handlers.running).is_empty());
+        assert!(handlers.running.lock().is_empty());
     }
 
     #[tokio::test]

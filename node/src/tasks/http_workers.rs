@@ -22,12 +22,13 @@ mod registration;
 mod relay;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use bytes::Bytes;
 use futures_util::future::select_all;
+use parking_lot::Mutex;
 use protocol::sorting::CollectTree as _;
 use protocol::state::{Resources, TokenHash, WorkerOffer};
 use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan, OutsideInput, Unreported};
@@ -152,7 +153,7 @@ impl HttpWorkers {
     /// Notes that a heartbeat is answered with the order to stop. That answer renews the lease of the worker, so the wait
     /// for the stop begins anew. It does so only once, because a worker may ignore the order.
     fn note_stop_order(&self, id: &str, fence: Fence) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.runs_at(id) && !one.has_stop_order) {
             relayed.has_stop_order = true;
             relayed.pace.still_runs.notify_one();
@@ -161,7 +162,7 @@ impl HttpWorkers {
 
     /// Notes which attempts a worker is still stopping, and which it has stopped: those that it no longer names.
     fn note_heartbeat(&self, id: &str, held: &[Fence], stopping: &BTreeSet<Fence>) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.has_heartbeats = true;
         let owner = worker.address();
@@ -176,12 +177,12 @@ impl HttpWorkers {
 
     /// Returns true if an attempt waits for a worker or for its result.
     pub(crate) fn runs(&self, fence: Fence) -> bool {
-        self.lock().attempts.get(fence).is_some_and(|relayed| !relayed.handout.has_ended())
+        self.table.lock().attempts.get(fence).is_some_and(|relayed| !relayed.handout.has_ended())
     }
 
     /// Returns an attempt that a worker has named, if the worker has it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
         self.step(relayed, HandoutInput::Named);
         Some(relayed.attempt.clone())
@@ -191,7 +192,7 @@ impl HttpWorkers {
     ///
     /// A report without a readable fence is that of the worker's only attempt.
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let owner = table.workers.get(id).and_then(Worker::address);
         let own = table.attempts.of_mut(owner).filter(|relayed| relayed.runs_at(id));
         let mut meant = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
@@ -202,7 +203,7 @@ impl HttpWorkers {
 
     /// Takes the result of an attempt. Returns false if the worker does not have the attempt any more.
     pub(crate) fn finish(&self, id: &str, fence: Fence, result: Result<Bytes, TaskError>) -> bool {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(relayed) = table.note_report(id, fence) else { return false };
         self.step(relayed, HandoutInput::Reported);
         relayed.answer(result)
@@ -210,14 +211,14 @@ impl HttpWorkers {
 
     /// Ends an attempt that a worker no longer runs. Does nothing if the worker does not have it.
     pub(crate) fn release(&self, id: &str, fence: Fence, why: &str) {
-        if let Some(relayed) = self.lock().note_report(id, fence) {
+        if let Some(relayed) = self.table.lock().note_report(id, fence) {
             self.step(relayed, HandoutInput::Released(why));
         }
     }
 
     /// Waits until a report of this worker may be answered.
     pub(crate) async fn before_answer(&self, id: &str) {
-        let delay = self.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));
+        let delay = self.table.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
             tokio::time::sleep(delay).await;
         }
@@ -225,7 +226,7 @@ impl HttpWorkers {
 
     /// Gives a worker only the attempts that its waiting parents may need. A share gets none.
     pub(crate) fn close(&self, id: &str) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.intake.is_closed = true;
         let address = worker.address();
@@ -238,7 +239,7 @@ impl HttpWorkers {
 
     /// Gives a worker no more attempts. It keeps those that it has.
     pub(crate) fn drain(&self, id: &str) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         if let Some(worker) = table.workers.get_mut(id) {
             worker.intake.slots = 0;
             let address = worker.address();
@@ -249,7 +250,7 @@ impl HttpWorkers {
 
     /// Removes a worker. Its attempts are handed back.
     pub(crate) fn remove(&self, id: &str) {
-        self.remove_from(&mut self.lock(), id);
+        self.remove_from(&mut self.table.lock(), id);
     }
 
     fn remove_from(&self, table: &mut Table, id: &str) {
@@ -307,11 +308,6 @@ impl HttpWorkers {
         if let Some(feed) = self.feed.get() {
             feed(input);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        // No code can panic while it holds this lock. Even then, the table would be consistent.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -412,7 +412,7 @@ async fn claims_that_nobody_answers_leave_room_for_other_calls() {
 /// A cluster that grants each claim. The first session expires by the client's clock while its claim waits.
 #[derive(Default)]
 struct Outage {
-    sessions: std::sync::Mutex<Vec<tokio::sync::watch::Sender<Validity>>>,
+    sessions: parking_lot::Mutex<Vec<tokio::sync::watch::Sender<Validity>>>,
 }
 
 impl Backend for Outage {
@@ -420,13 +420,13 @@ impl Backend for Outage {
         let Work::Write(Operation::Right(RightOperation::Claim(claim))) = work else {
             return std::future::pending().boxed();
         };
-        self.sessions.lock().unwrap()[0].send_replace(Validity::Ended(crate::Lost::Silence));
+        self.sessions.lock()[0].send_replace(Validity::Ended(crate::Lost::Silence));
         let claimed = Claimed { claim: ClaimId(1), fence: Some(Fence(claim.session.0)) };
         std::future::ready(Ok(Answer::Claimed(claimed))).boxed()
     }
 
     fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
-        let (clock, mut sessions) = (actors::Clock::default(), self.sessions.lock().unwrap());
+        let (clock, mut sessions) = (actors::Clock::default(), self.sessions.lock());
         let (sender, validity) = tokio::sync::watch::channel(Validity::Until(clock.now() + LONG));
         sessions.push(sender);
         std::future::ready(Ok(KeptSession { id: SessionId(sessions.len() as u64), validity, clock })).boxed()

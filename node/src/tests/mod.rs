@@ -7,11 +7,12 @@ mod coordination;
 mod retries;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::diagnostic::Code;
+use parking_lot::Mutex;
 use protocol::version::Version;
 use sdk::client::ClientInternals as _;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -102,7 +103,7 @@ impl TaskHandler for Charge {
     type Output = ();
 
     async fn recover(&self, _: &TaskCx, previous: &LostAttempt) -> Result<(), TaskError> {
-        self.0.lock().unwrap().push(format!("recover from {}: {:?}", previous.number, previous.end));
+        self.0.lock().push(format!("recover from {}: {:?}", previous.number, previous.end));
         Ok(())
     }
 
@@ -110,7 +111,7 @@ impl TaskHandler for Charge {
         let number = cx.attempt().number;
         cx.undo::<Refund>(format!("{customer} {number}")).await?;
         cx.undo_with_resources(crate::TaskSpec::new(Refund::NAME, r#""the fee""#), [("cpus", 1)]).await?;
-        self.0.lock().unwrap().push(format!("charge {customer} {number}"));
+        self.0.lock().push(format!("charge {customer} {number}"));
         if number == 1 { Err(TaskError::retry("declined")) } else { Ok(()) }
     }
 }
@@ -124,7 +125,7 @@ impl TaskHandler for Refund {
     type Output = ();
 
     async fn run(&self, cx: &TaskCx, payment: String) -> Result<(), TaskError> {
-        self.0.lock().unwrap().push(format!("refund {payment} with [{}]", cx.resources()));
+        self.0.lock().push(format!("refund {payment} with [{}]", cx.resources()));
         Ok(())
     }
 }
@@ -146,7 +147,7 @@ async fn a_failed_attempt_is_undone_before_the_next_one_recovers() {
         "recover from 1: Failed(\"declined\")",
         "charge ada 2",
     ];
-    assert_eq!(*diary.lock().unwrap(), expected);
+    assert_eq!(*diary.lock(), expected);
     assert_eq!(client.tasks(TaskId(0), 100).await.unwrap().len(), 3, "the second charge is not undone");
     node.shutdown(Duration::from_secs(20)).await;
 }
@@ -477,3 +478,10 @@ async fn a_session_of_a_nodes_own_client_names_its_run_and_ends_with_the_last_cl
 /// A machine that stands still for seconds ends no session, and a handler that is stopped has seconds to return.
 const CALM: Profile =
     Profile { election_timeout: Duration::from_secs(5), session: Duration::from_secs(120), ..Profile::DEV };
+
+/// Applications may pass these types to `catch_unwind`. A lock inside a type would forbid that by default.
+#[test]
+fn the_public_types_with_a_lock_are_unwind_safe() {
+    fn is_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_safe::<(crate::Effects, crate::StepCx, crate::ShardMembership, crate::fenced::Gate)>();
+}

@@ -7,13 +7,14 @@ use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
 use actors::{ClientHandle, TreeFeed};
 use api::stream::Stream;
 use bytes::{Buf as _, Bytes};
+use parking_lot::Mutex;
 use protocol::{Nanos, UnixTime};
 use sdk::os::service_thread::vital;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
@@ -82,12 +83,12 @@ impl Server {
             let file = self.0.files.clone().acquire_owned().await.expect("the semaphore is never closed");
             let (stream, peer) = match listener.accept().await {
                 Ok((_, peer)) if !door.allows(peer.ip()) => {
-                    self.state().note(&format!("refused {peer}: it is in no network of --zookeeper-allow"));
+                    self.0.state.lock().note(&format!("refused {peer}: it is in no network of --zookeeper-allow"));
                     continue;
                 }
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    self.state().note(&format!("cannot accept a connection: {error}"));
+                    self.0.state.lock().note(&format!("cannot accept a connection: {error}"));
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -102,7 +103,7 @@ impl Server {
 
     /// Passes one input to the gateway.
     pub(super) fn step(&self, input: Input<'_>) {
-        self.step_in(&mut self.state(), input);
+        self.step_in(&mut self.0.state.lock(), input);
     }
 
     async fn follow_tree(self) {
@@ -115,7 +116,7 @@ impl Server {
     async fn keep_time(self) {
         loop {
             let wait = {
-                let mut state = self.state();
+                let mut state = self.0.state.lock();
                 state.timer = state.gateway.next_deadline();
                 state.timer.since(actors::now()).min(TIMER_MAX)
             };
@@ -129,14 +130,14 @@ impl Server {
         let (stream, subject) = match door.open(stream).await {
             Ok(Some(opened)) => opened,
             Ok(None) => return,
-            Err(error) => return self.state().note(&format!("refused {peer}: {error}")),
+            Err(error) => return self.0.state.lock().note(&format!("refused {peer}: {error}")),
         };
         let socket =
             Socket { stream, unsent: VecDeque::new(), is_paused: false, is_closed: false, task: Waker::noop().clone() };
-        self.state().sockets.insert(id, socket);
+        self.0.state.lock().sockets.insert(id, socket);
         self.step(Input::Opened { id, peer, password: rand::random(), subject });
         let is_broken = std::future::poll_fn(|cx| self.poll_socket(id, cx)).await.is_err();
-        let socket = self.state().sockets.remove(&id);
+        let socket = self.0.state.lock().sockets.remove(&id);
         self.step(Input::Closed(id));
         let Some(socket) = socket.filter(|_| !is_broken) else { return };
         let unsent = u32::try_from(socket.unsent.iter().map(Bytes::len).sum::<usize>()).unwrap_or(u32::MAX);
@@ -148,7 +149,7 @@ impl Server {
 
     /// Moves bytes in both directions, until the gateway or the client closes the connection.
     fn poll_socket(&self, id: ConnectionId, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let state = &mut *self.state();
+        let state = &mut *self.0.state.lock();
         loop {
             let Some(socket) = state.sockets.get_mut(&id).filter(|socket| !socket.is_closed) else {
                 return Poll::Ready(Ok(()));
@@ -213,10 +214,6 @@ impl Server {
             Effect::Note(line) => state.note(&line),
         }
         None
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().expect("no step of the gateway panics")
     }
 }
 

@@ -1,9 +1,10 @@
 //! Singletons: the order of messages and of instances, under a drain, a panic, a cut and a kill.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, future};
+use parking_lot::Mutex;
 use protocol::client::Work;
 use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
@@ -49,7 +50,7 @@ impl Actor for Scribe {
     type Arguments = Fence;
 
     async fn pre_start(&self, myself: ActorRef<Request>, fence: Fence) -> Result<Fence, ActorProcessingErr> {
-        self.steps.lock().unwrap().push(fence);
+        self.steps.lock().push(fence);
         myself.send_interval(Duration::from_millis(10), || Request::Tick);
         Ok(fence)
     }
@@ -60,7 +61,7 @@ impl Actor for Scribe {
         request: Request,
         fence: &mut Fence,
     ) -> Result<(), ActorProcessingErr> {
-        self.steps.lock().unwrap().push(*fence);
+        self.steps.lock().push(*fence);
         match request {
             Request::Tick => {}
             Request::Poll => {
@@ -70,21 +71,21 @@ impl Actor for Scribe {
             Request::Large(reply) => reply.send("x".repeat(200_000))?,
             Request::Nap => {
                 tokio::time::sleep(Duration::from_millis(60)).await;
-                self.notes.lock().unwrap().push(0);
+                self.notes.lock().push(0);
             }
-            Request::Note(number) => self.notes.lock().unwrap().push(number),
+            Request::Note(number) => self.notes.lock().push(number),
             Request::Fence(reply) => reply.send(fence.0)?,
             Request::Panic(_) => panic!("on purpose"),
-            Request::Forget(reply) => *self.forgotten.lock().unwrap() = Some((myself, reply)),
+            Request::Forget(reply) => *self.forgotten.lock() = Some((myself, reply)),
         }
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<Request>, fence: &mut Fence) -> Result<(), ActorProcessingErr> {
-        *self.stops.lock().unwrap() += 1;
+        *self.stops.lock() += 1;
         // A slow stop gives an early successor the time to show.
         tokio::time::sleep(Duration::from_millis(200)).await;
-        self.steps.lock().unwrap().push(*fence);
+        self.steps.lock().push(*fence);
         Ok(())
     }
 }
@@ -121,8 +122,8 @@ fn one_instance_runs_at_a_time_and_a_drain_loses_no_message() {
             }
         },
     );
-    assert!(steps.lock().unwrap().is_sorted());
-    assert!(notes.lock().unwrap().iter().copied().eq(0..10_000));
+    assert!(steps.lock().is_sorted());
+    assert!(notes.lock().iter().copied().eq(0..10_000));
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn the_backlog_of_a_slow_singleton_stays_in_the_log() {
     with_cluster(
         |nodes| nodes.nodes(1).singleton("scribe", move |fence| (scribe.clone(), fence)),
         async |cluster| {
-            let (client, naps) = (cluster.client(0).timeout(LONG), || notes.lock().unwrap().len());
+            let (client, naps) = (cluster.client(0).timeout(LONG), || notes.lock().len());
             let scribe = client.singleton::<Request>("scribe").await.unwrap();
             (0..400).for_each(|_| cast!(scribe, Request::Nap).unwrap());
             scribe.drain_and_wait(None).await.unwrap();
@@ -153,7 +154,7 @@ fn an_instance_that_has_failed_takes_no_further_message() {
             let scribe = cluster.client(0).timeout(LONG).singleton::<Request>("scribe").await.unwrap();
             cast!(scribe, Request::Forget(tokio::sync::oneshot::channel().0.into())).unwrap();
             let first = call!(scribe, Request::Fence).unwrap();
-            let (instance, _port) = forgotten.lock().unwrap().take().unwrap();
+            let (instance, _port) = forgotten.lock().take().unwrap();
             assert!(call!(instance, Request::Panic).is_err());
             instance.wait(None).await.unwrap();
             assert!(call!(scribe, Request::Fence).unwrap() > first);
@@ -181,7 +182,7 @@ fn a_caller_learns_why_its_call_failed_and_a_polling_singleton_stops_in_order() 
             cast!(scribe, Request::Poll).unwrap();
             call!(scribe, Request::Fence).unwrap();
             cluster.shutdown(0, LONG).await;
-            assert_eq!(*stops.lock().unwrap(), 1);
+            assert_eq!(*stops.lock(), 1);
         },
     );
 }
@@ -221,7 +222,7 @@ fn a_singleton_has_a_client_and_refuses_another_version() {
     let contexts = Arc::new(Mutex::new(Vec::new()));
     let seen = contexts.clone();
     let make = move |cx: tenure::actor::ActorCx| {
-        seen.lock().unwrap().push(cx.clone());
+        seen.lock().push(cx.clone());
         (Scribe::default(), cx.fence())
     };
     with_cluster(
@@ -230,7 +231,7 @@ fn a_singleton_has_a_client_and_refuses_another_version() {
             let client = cluster.client(0).timeout(LONG);
             let scribe = client.singleton_with::<Request>(SCRIBE).await.unwrap();
             let fence = Fence(call!(scribe, Request::Fence).unwrap());
-            let cx = contexts.lock().unwrap().pop().unwrap();
+            let cx = contexts.lock().pop().unwrap();
             assert_eq!((cx.key(), cx.fence()), ("scribe", fence));
             assert_eq!(cx.client().kv().get("absent").await, Ok(None));
             let old = client.call_singleton("scribe", Request::Fence).await.unwrap_err();
@@ -277,7 +278,7 @@ impl Actor for Journal {
 
     async fn post_stop(&self, _: ActorRef<Request>, session: &mut Session) -> Result<(), ActorProcessingErr> {
         session.lost().await;
-        *self.0.lock().unwrap() = true;
+        *self.0.lock() = true;
         Ok(())
     }
 }
@@ -301,7 +302,7 @@ fn post_stop_gets_its_drain_time_when_all_nodes_stop_together() {
         assert!(matches!(dropped, Err(Error::Actor(_))), "{dropped:?}");
         future::join_all(nodes.into_iter().map(|node| node.shutdown(LONG))).await;
     });
-    assert!(*is_flushed.lock().unwrap());
+    assert!(*is_flushed.lock());
 }
 
 /// An actor that stops itself at a tick, and whose `post_stop` never returns.

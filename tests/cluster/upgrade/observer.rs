@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::types::Status;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::support::{TestCluster, sized};
@@ -38,7 +39,7 @@ impl Observer {
             loop {
                 for node in &nodes {
                     if let Some(status) = harness::ask::<Status>(*node, "/v1/status").await {
-                        lock(&notes).add(*node, status);
+                        notes.lock().add(*node, status);
                     }
                 }
                 tokio::time::sleep(Duration::from_millis(sized(100, 10))).await;
@@ -51,9 +52,9 @@ impl Observer {
     /// are seen at the same index only by chance, so the clients rest meanwhile.
     pub fn compare(&self, cluster: &TestCluster) {
         let nodes = cluster.processes.len();
-        lock(&self.seen).forget();
+        self.seen.lock().forget();
         let are_equal = || {
-            let seen = lock(&self.seen);
+            let seen = self.seen.lock();
             assert_eq!(seen.different, [""; 0]);
             seen.equal.len() == nodes * (nodes - 1) / 2
         };
@@ -62,7 +63,7 @@ impl Observer {
 
     /// Returns the greatest version of the cluster that a node has reported. Nodes of release 0.1.0 report none.
     pub fn version(&self) -> Option<u16> {
-        lock(&self.seen).version
+        self.seen.lock().version
     }
 }
 
@@ -89,8 +90,4 @@ impl Seen {
         self.states.clear();
         self.equal.clear();
     }
-}
-
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().expect("no thread panics with it")
 }

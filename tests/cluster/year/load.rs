@@ -1,11 +1,12 @@
 //! A client that writes all the time and records which writes were acknowledged.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
+use parking_lot::Mutex;
 
 use crate::support::{TIMEOUT, put, runtime, sized};
 
@@ -39,13 +40,12 @@ impl Load {
 
     /// Sets the nodes to ask.
     pub fn ask(&self, nodes: &str) {
-        *self.shared.nodes.lock().expect("no test thread panics with it") =
-            nodes.split(',').filter(|node| !node.is_empty()).map(str::to_owned).collect();
+        *self.shared.nodes.lock() = nodes.split(',').filter(|node| !node.is_empty()).map(str::to_owned).collect();
     }
 
     /// Returns all writes that were acknowledged so far.
     pub fn acknowledged(&self) -> BTreeSet<String> {
-        self.shared.acknowledged.lock().expect("no test thread panics with it").clone()
+        self.shared.acknowledged.lock().clone()
     }
 
     /// Stops the writes until [`Load::ask`] is called again. After this, no write is in flight.
@@ -83,7 +83,7 @@ async fn write(shared: &Shared) {
         if shared.is_over.load(Ordering::SeqCst) {
             return;
         }
-        let nodes = shared.nodes.lock().expect("no test thread panics with it").clone();
+        let nodes = shared.nodes.lock().clone();
         if nodes != asked {
             cluster = (!nodes.is_empty()).then(|| Cluster::new(nodes.clone()).timeout(Duration::from_secs(3)));
             asked = nodes;
@@ -91,7 +91,7 @@ async fn write(shared: &Shared) {
         let key = format!("load/{number:06}");
         match &cluster {
             Some(cluster) if cluster.send(put(&key, &key)).await.is_ok() => {
-                shared.acknowledged.lock().expect("no test thread panics with it").insert(key);
+                shared.acknowledged.lock().insert(key);
             }
             Some(_) => {}
             None => drop(shared.rests.fetch_add(1, Ordering::SeqCst)),

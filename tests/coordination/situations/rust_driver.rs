@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use parking_lot::Mutex;
 use tenure::kv::WatchEvent;
 use tenure::{Acquire, Client, ClientSettings, Error, Guard, Profile, Revision};
 use tokio::runtime::Handle;
@@ -34,7 +35,7 @@ impl RustDriver {
     pub fn send(&self, line: &str) {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let stop = CancellationToken::new();
-        if let Some(running) = self.stops.lock().unwrap().insert(words[0].clone(), stop.clone()) {
+        if let Some(running) = self.stops.lock().insert(words[0].clone(), stop.clone()) {
             running.cancel();
         }
         let job = Task { client: self.client.clone(), name: words[0].clone(), reports: self.reports.clone(), stop };

@@ -12,9 +12,9 @@ mod restarts;
 mod siblings;
 mod waits;
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::state::{StepPause, TaskDetails};
 use sdk::client::ClientInternals as _;
 use tenure::prelude::*;
@@ -77,7 +77,7 @@ async fn unwind(case: String, step: String) -> Result<(), TaskError> {
 /// Notes something that a handler has done in a case. Returns the number of the case's notes with this text.
 fn note(case: &str, text: impl Into<String>) -> usize {
     let new = (case.to_owned(), text.into());
-    let mut notes = NOTES.lock().expect("no thread panics with it");
+    let mut notes = NOTES.lock();
     notes.push(new.clone());
     notes.iter().filter(|known| **known == new).count()
 }
@@ -91,7 +91,7 @@ async fn until_noted(case: &str, text: &str) -> Result<(), TaskError> {
 }
 
 fn notes(case: &str) -> Vec<String> {
-    let notes = NOTES.lock().expect("no thread panics with it");
+    let notes = NOTES.lock();
     notes.iter().filter(|(of, _)| of == case).map(|(_, text)| text.clone()).collect()
 }
 

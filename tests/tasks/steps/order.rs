@@ -1,10 +1,10 @@
 //! Tests of the order in which parallel branches finish, which must be the same in every attempt (W23).
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use protocol::state::dice::Dice;
 use tenure::prelude::*;
 use tokio::sync::Semaphore;
@@ -44,7 +44,7 @@ async fn branch(cx: &TaskCx, seed: u64, number: u64, list: &Mutex<Vec<String>>) 
             2 => cx.signal::<()>(&name).of("offer").timeout(span).await.map(drop),
             _ => cx.step(&name, |_| code).await,
         };
-        list.lock().unwrap().push(format!("{name} {}", outcome.is_ok()));
+        list.lock().push(format!("{name} {}", outcome.is_ok()));
     }
     Ok(())
 }
@@ -54,7 +54,7 @@ async fn branch(cx: &TaskCx, seed: u64, number: u64, list: &Mutex<Vec<String>>) 
 async fn bidding(cx: &TaskCx, seed: u64, branches: u64) -> Result<(), TaskError> {
     let (list, case) = (Mutex::default(), format!("bidding {seed}"));
     try_join_all((0..branches).map(|number| branch(cx, seed, number, &list))).await?;
-    note(&case, list.into_inner().unwrap().join(", "));
+    note(&case, list.into_inner().join(", "));
     cx.sleep("moment", Duration::from_millis(1)).await?;
     let is_first = note(&format!("{case} ends"), "") == 1;
     cx.step("buy", |_| async move { if is_first { Err(TaskError::fatal("no")) } else { Ok(()) } }).await

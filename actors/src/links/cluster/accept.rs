@@ -29,7 +29,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
         match listener.accept().await {
             Ok((stream, from)) => {
                 let ip = from.ip().to_canonical();
-                let is_target = shared.targets().keys().any(|target| target.ip() == ip);
+                let is_target = shared.targets.lock().keys().any(|target| target.ip() == ip);
                 let spawn = |turn| {
                     let greeting = greet(shared.clone(), stream, from, turn);
                     tokio::spawn(shared.stop.clone().run_until_cancelled_owned(greeting)).abort_handle()

@@ -124,7 +124,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
 }
 
 fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> Need {
-    let (expected, found) = match shared.targets().get(&addr) {
+    let (expected, found) = match shared.targets.lock().get(&addr) {
         Some(target) if target.dialler == dialler => (target.expected, target.found),
         _ => return Need::Gone,
     };
@@ -220,9 +220,9 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
     }
     if let Some(stalled) = old {
         // If the very first connection has worked, the path was never down.
-        let is_first = shared.targets().get(&addr).is_some_and(|target| target.fault.is_none());
+        let is_first = shared.targets.lock().get(&addr).is_some_and(|target| target.fault.is_none());
         if is_first && started.elapsed() < NEXT_TRY {
-            shared.failures().note_dropped(stalled.peer, std::time::Instant::now());
+            shared.failures.lock().note_dropped(stalled.peer, std::time::Instant::now());
         }
         shared.table.close(&stalled, Closed::Stalled);
     }
@@ -253,26 +253,26 @@ async fn talk(shared: &Shared, stream: TcpStream, ours: &Hello) -> io::Result<(H
 }
 
 fn other_node(shared: &Shared, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
-    let expected = shared.targets().get(&addr)?.expected;
+    let expected = shared.targets.lock().get(&addr)?.expected;
     expected.filter(|expected| *expected != found).map(|expected| Refusal::OtherNode { expected, found })
 }
 
 impl Shared {
     /// Notes that a link to `node` was up.
     pub(super) fn has_worked(&self, node: NodeId) {
-        for target in self.targets().values_mut().filter(|target| target.expected.or(target.found) == Some(node)) {
+        for target in self.targets.lock().values_mut().filter(|target| target.expected.or(target.found) == Some(node)) {
             target.was_up = true;
         }
     }
 
     /// Returns true if a link to the node at `addr` was up since the last dial.
     fn worked(&self, addr: SocketAddr) -> bool {
-        self.targets().get_mut(&addr).is_some_and(|target| std::mem::take(&mut target.was_up))
+        self.targets.lock().get_mut(&addr).is_some_and(|target| std::mem::take(&mut target.was_up))
     }
 
     /// Notes the cause of a failed dial, or that the address needs no dial.
     fn note_dial(&self, addr: SocketAddr, fault: Option<LinkFault>) {
-        if let Some(target) = self.targets().get_mut(&addr) {
+        if let Some(target) = self.targets.lock().get_mut(&addr) {
             target.fault = fault;
         }
     }
@@ -280,7 +280,7 @@ impl Shared {
     /// Reports the node at an address, if it is new.
     fn identified(&self, addr: SocketAddr, node: NodeId) {
         let event = LinkEvent::Identified { addr, node };
-        if let Some(target) = self.targets().get_mut(&addr) {
+        if let Some(target) = self.targets.lock().get_mut(&addr) {
             target.found = Some(node);
             target.refused.clear();
             if target.said != Some(node) {
@@ -292,7 +292,7 @@ impl Shared {
 
     /// Reports the reason why an address cannot be used, if it is new.
     fn refused(&self, addr: SocketAddr, why: Refusal) {
-        if let Some(target) = self.targets().get_mut(&addr)
+        if let Some(target) = self.targets.lock().get_mut(&addr)
             && !target.refused.contains(&why)
             && target.refused.len() < MAX_REASONS
         {

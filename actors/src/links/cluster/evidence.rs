@@ -71,7 +71,7 @@ pub(super) async fn ask(addr: SocketAddr) -> Answered {
 
 /// Reports evidence about `peer` if its address refused a connection. Otherwise tries again for a while.
 pub(super) fn gather(shared: &Arc<Shared>, peer: Peer, is_refused: bool) {
-    shared.suspects().add(peer);
+    shared.suspects.lock().add(peer);
     if is_refused {
         conclude(shared, peer);
     } else {
@@ -87,7 +87,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
     shared.clone().spawn(async move {
         // The kernel closes the sockets of a killed process one by one, so the first attempt may come too early.
         for pause_ms in PAUSES_MS {
-            if shared.table.link(peer.node).is_some() || shared.suspects().of(peer.node) != Some(peer) {
+            if shared.table.link(peer.node).is_some() || shared.suspects.lock().of(peer.node) != Some(peer) {
                 return;
             }
             if ask(peer.addr).await == Answered::Refused {
@@ -99,7 +99,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
 }
 
 fn conclude(shared: &Shared, peer: Peer) {
-    if shared.suspects().remove(peer) && shared.table.link(peer.node).is_none() {
+    if shared.suspects.lock().remove(peer) && shared.table.link(peer.node).is_none() {
         let Peer { node, incarnation, .. } = peer;
         shared.table.report(LinkEvent::Evidence { node, incarnation });
     }

@@ -138,7 +138,7 @@ impl LinkMonitor {
 
     fn note_failure(&self, why: Closed) {
         let (peer, age) = (self.link.peer, self.link.born.elapsed());
-        if let Some(fault) = self.shared.failures().note(peer, why, age, Instant::now()) {
+        if let Some(fault) = self.shared.failures.lock().note(peer, why, age, Instant::now()) {
             tracing::warn!(peer = %peer.node, addr = %peer.addr, "the link to a node keeps failing: {fault}");
         }
     }
@@ -155,7 +155,7 @@ async fn sample_loss(shared: Arc<Shared>, guard: Arc<Guard>, peer: Peer) {
         (sent_before, lost_before) = (segments.sent, lost_before + lost);
         metrics::counter!("tenure_link_packets_sent_total").increment(sent.into());
         metrics::counter!("tenure_link_packets_lost_total").increment(lost.into());
-        shared.losses().note(peer.node, sent, lost, Instant::now());
+        shared.losses.lock().note(peer.node, sent, lost, Instant::now());
     }
     std::future::pending().await
 }

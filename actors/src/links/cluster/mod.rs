@@ -17,10 +17,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
 use security::{Keyring, Name, Tls, Warnings, audit, unix_time};
@@ -265,7 +266,7 @@ impl Links for ClusterLinks {
     }
 
     fn set_targets(&self, targets: Vec<Target>) {
-        let mut states = self.shared.targets();
+        let mut states = self.shared.targets.lock();
         let wanted: BTreeMap<SocketAddr, Option<NodeId>> =
             targets.iter().map(|target| (target.addr, target.node)).collect();
         states.retain(|addr, _| wanted.contains_key(addr));
@@ -306,7 +307,7 @@ impl Links for ClusterLinks {
     }
 
     fn probe(&self, node: NodeId) {
-        let suspect = self.shared.suspects().of(node);
+        let suspect = self.shared.suspects.lock().of(node);
         if let Some(peer) = suspect {
             evidence::ask_for_a_while(self.shared.clone(), peer);
         }
@@ -326,9 +327,10 @@ impl Links for ClusterLinks {
 
     fn troubles(&self) -> Troubles {
         let now = std::time::Instant::now();
-        let dials = self.shared.targets().iter().filter_map(|(addr, target)| Some((*addr, target.fault?))).collect();
-        let failing = self.shared.failures().failing(now);
-        Troubles { failing, dials, loss: self.shared.losses().heaviest(now) }
+        let dials =
+            self.shared.targets.lock().iter().filter_map(|(addr, target)| Some((*addr, target.fault?))).collect();
+        let failing = self.shared.failures.lock().failing(now);
+        Troubles { failing, dials, loss: self.shared.losses.lock().heaviest(now) }
     }
 
     fn output(&self) -> Option<Output> {
@@ -371,7 +373,7 @@ impl Shared {
         let newcomer = Newcomer { node, incarnation, role, addr, name: ours.link, peers_name };
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
-        self.suspects().forget(node);
+        self.suspects.lock().forget(node);
         let monitor =
             LinkMonitor { shared: self.clone(), link: link.clone(), guard, ended, is_dialled_by_us, peers_gateway };
         tokio::spawn(self.fatal.guard("the monitor of a link", monitor.run(halves)));
@@ -397,7 +399,7 @@ impl Shared {
     /// Logs the reason why a caller got no link, once for each address and reason.
     fn turned_away(&self, from: SocketAddr, why: String) {
         audit::record(&audit::Event::CallerRefused { address: from.to_string(), reason: why.clone() });
-        let mut warnings = self.turned_away.lock().expect("nobody panics under this lock");
+        let mut warnings = self.turned_away.lock();
         if warnings.is_new(std::time::Instant::now(), from.ip(), &why) {
             tracing::warn!(%from, %why, "no link with a caller");
         }
@@ -409,22 +411,6 @@ impl Shared {
 
     fn changed(&self) {
         self.changes.send_modify(|change| *change += 1);
-    }
-
-    fn targets(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, TargetState>> {
-        self.targets.lock().expect("nobody panics under this lock")
-    }
-
-    fn failures(&self) -> MutexGuard<'_, Failures> {
-        self.failures.lock().expect("no holder of the lock panics")
-    }
-
-    fn losses(&self) -> MutexGuard<'_, Losses> {
-        self.losses.lock().expect("no holder of the lock panics")
-    }
-
-    fn suspects(&self) -> MutexGuard<'_, evidence::Suspects> {
-        self.suspects.lock().expect("nobody panics under this lock")
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn run(shared: Arc<Shared>, limit: Duration) {
     let mut known: BTreeMap<NodeId, Progress> = BTreeMap::new();
     loop {
         sleep(limit / CHECKS).await;
-        let nodes: Vec<NodeId> = shared.targets().values().filter_map(|it| it.expected.or(it.found)).collect();
+        let nodes: Vec<NodeId> = shared.targets.lock().values().filter_map(|it| it.expected.or(it.found)).collect();
         let mut links: Vec<Arc<Link>> = nodes.iter().filter_map(|&node| shared.table.link(node)).collect();
         // A node may be a target under two addresses.
         links.sort_by_key(|link| link.peer.node);

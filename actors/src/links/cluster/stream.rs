@@ -13,11 +13,12 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use platform::partition::Gate;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
@@ -101,7 +102,7 @@ impl Guard {
 
     /// Closes the socket. With `at_once`, data that was not sent yet is thrown away, and the peer gets a reset.
     pub(super) fn cut(&self, at_once: bool) {
-        let Some(stream) = self.stream.lock().expect("nobody panics under this lock").take() else { return };
+        let Some(stream) = self.stream.lock().take() else { return };
         let socket = SockRef::from(&*stream);
         if at_once {
             let _ = socket.set_linger(Some(Duration::ZERO));
@@ -120,7 +121,7 @@ impl Guard {
 
     /// Returns the kernel's counters for the stream, unless it was cut.
     pub(super) fn segments(&self) -> Option<platform::Segments> {
-        let stream = self.stream.lock().expect("nobody panics under this lock").clone()?;
+        let stream = self.stream.lock().clone()?;
         platform::system().segments(&stream)
     }
 
@@ -136,14 +137,14 @@ impl Guard {
     /// Returns the position in the stream of the oldest byte that the peer's kernel has not acknowledged. Returns `None`
     /// if there is no such byte, or if the system does not tell.
     pub(super) fn first_unacknowledged(&self) -> Option<u64> {
-        let stream = self.stream.lock().expect("nobody panics under this lock").clone()?;
+        let stream = self.stream.lock().clone()?;
         let bytes = platform::system().unacknowledged(&stream).filter(|&bytes| bytes > 0)?;
         Some(self.written.load(Ordering::Relaxed).saturating_sub(bytes))
     }
 
     /// Returns `Ready` unless the partition of a test stalls the stream. A stream that was cut must see its end.
     fn poll_passable(&self, gate: &mut Gate, cx: &mut Context<'_>) -> Poll<()> {
-        let is_cut = || self.stream.lock().expect("nobody panics under this lock").is_none();
+        let is_cut = || self.stream.lock().is_none();
         if gate.poll_open(cx).is_ready() || is_cut() { Poll::Ready(()) } else { Poll::Pending }
     }
 

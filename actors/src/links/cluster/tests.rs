@@ -217,7 +217,7 @@ async fn a_target_that_comes_and_goes_has_one_dialler() {
     a.set_targets(vec![target(&b)]);
     up(&mut inbox_a).await;
     up(&mut inbox_b).await;
-    assert_eq!(a.shared.targets().len(), 1);
+    assert_eq!(a.shared.targets.lock().len(), 1);
     a.shared.changed();
     while a.shared.changes.receiver_count() > 1 {
         tokio::task::yield_now().await;
@@ -250,7 +250,7 @@ async fn a_client_is_linked_and_never_suspected() {
     up(&mut inbox_client).await;
     client.shutdown().await;
     assert_eq!(down(&mut inbox_a).await.1, Closed::ByPeer);
-    assert!(a.shared.suspects().of(NodeId(9)).is_none());
+    assert!(a.shared.suspects.lock().of(NodeId(9)).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,8 @@
 //! Tests of a power loss at every step of a script: no acknowledged change is lost, and none is found in part.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use protocol::coverage::sized;
 use protocol::durable::Durable;
 use protocol::{Incarnation, NodeId};
@@ -29,22 +30,22 @@ pub(super) fn lose_power_at_every_step(seed: u64, count: usize) -> [u64; 2] {
     let (known, tally) = (Arc::clone(&expected), Arc::clone(&checks));
     let mut dice = Dice::new(seed);
     platter.watch(move |state| {
-        let known = known.lock().unwrap();
+        let known = known.lock();
         for loss in [Loss::any(&mut dice), Loss::any(&mut dice), Loss::None] {
             let found = recover(state.image(loss, &mut dice));
-            tally.lock().unwrap()[usize::from(assert_is_one_of(&found, &known))] += 1;
+            tally.lock()[usize::from(assert_is_one_of(&found, &known))] += 1;
         }
     });
     let mut changes = 0;
     while changes < count {
         let commit = script.commit();
         changes += commit.len();
-        expected.lock().unwrap().1.clone_from(&script.model);
+        expected.lock().1.clone_from(&script.model);
         store.commit(&commit).unwrap();
-        expected.lock().unwrap().0.clone_from(&script.model);
+        expected.lock().0.clone_from(&script.model);
     }
     platter.kill();
-    let [old, new] = *checks.lock().unwrap();
+    let [old, new] = *checks.lock();
     println!("{changes} changes, {:?} steps and syncs, found before {old} times, after {new} times", platter.steps());
     [old, new]
 }

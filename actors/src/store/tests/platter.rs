@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use redb::StorageBackend;
 
 use super::super::journal;
@@ -87,7 +88,7 @@ impl Platter {
 
     /// Plans an error. Its step is counted from now.
     pub(super) fn arm(&self, fault: Fault) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         let now = state.steps;
         state.fault = Some(match fault {
             Fault::Crash { at } => Fault::Crash { at: now + at },
@@ -97,35 +98,35 @@ impl Platter {
 
     /// Makes all reads fail after this number of them.
     pub(super) fn fail_reads(&self, after: u64) {
-        self.lock().reads_left = Some(after);
+        self.0.lock().reads_left = Some(after);
     }
 
     /// Calls `watcher` before every step from now on.
     pub(super) fn watch(&self, watcher: impl FnMut(&State) + Send + 'static) {
-        self.lock().watcher = Some(Box::new(watcher));
+        self.0.lock().watcher = Some(Box::new(watcher));
     }
 
     /// Turns the power off. All later operations fail.
     pub(super) fn kill(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.is_dead = true;
         state.watcher = None;
     }
 
     /// Returns the content that is found after a power loss now.
     pub(super) fn image(&self, loss: Loss, dice: &mut Dice) -> Vec<u8> {
-        self.lock().image(loss, dice)
+        self.0.lock().image(loss, dice)
     }
 
     /// Returns the number of writes, resizes and syncs, and the number of syncs among them.
     pub(super) fn steps(&self) -> (u64, u64) {
-        let state = self.lock();
+        let state = self.0.lock();
         (state.steps, state.syncs)
     }
 
     /// Returns the length of the disk, in bytes.
     pub(super) fn len(&self) -> usize {
-        self.lock().cached.len()
+        self.0.lock().cached.len()
     }
 
     /// Returns the journal on the disk.
@@ -136,10 +137,6 @@ impl Platter {
     /// Returns the redb file on the disk.
     pub(in super::super) fn engine(&self) -> Part {
         Part { platter: self.clone(), is_journal: false }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -235,7 +232,7 @@ impl StorageBackend for Part {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut state = self.platter.lock();
+        let mut state = self.platter.0.lock();
         if let Some(left) = &mut state.reads_left {
             *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the disk cannot be read"))?;
         }
@@ -246,7 +243,7 @@ impl StorageBackend for Part {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut state = self.platter.lock();
+        let mut state = self.platter.0.lock();
         state.step()?;
         let len = self.place(len)?;
         assert!(!self.is_journal || state.cached.len() <= len, "a journal has one length for ever");
@@ -256,7 +253,7 @@ impl StorageBackend for Part {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.platter.lock();
+        let mut state = self.platter.0.lock();
         if let Err(error) = state.step() {
             if !state.is_dead {
                 state.forget_pending(self);
@@ -268,7 +265,7 @@ impl StorageBackend for Part {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut state = self.platter.lock();
+        let mut state = self.platter.0.lock();
         let state = &mut *state;
         let was_dead = state.is_dead;
         let result = state.step();

@@ -7,9 +7,10 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use axum::http::{HeaderValue, Uri};
+use parking_lot::Mutex;
 use security::{FileStamp, HttpsClient, Keyring, Token};
 
 use super::connector::{self, is_private};

@@ -9,8 +9,9 @@
 //!   support them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::exchange::{Failure, Unreached};
 use super::{Cluster, Reply, Request, proxies};
@@ -48,12 +49,6 @@ impl WriteIdentity {
     }
 }
 
-impl RecentRevisions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, (Option<u64>, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Cluster {
     /// Sends one try of a write to one node. Sets `is_repeatable` to false if no further try may follow it.
     pub(super) async fn ask_with_key(
@@ -86,14 +81,14 @@ impl Cluster {
         if failure.maybe_applied() {
             identity.in_doubt = since;
         }
-        self.revisions.lock().remove(node);
+        self.revisions.0.lock().remove(node);
         Err(failure)
     }
 
     /// Repeats a write whose last try may only have needed more time. A node that reaches the master gets all of it.
     pub(super) async fn ask_patiently(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
         let begin = Instant::now();
-        self.revisions.lock().remove(node);
+        self.revisions.0.lock().remove(node);
         let awaits_commit = match self.recent_revision(node, left).await {
             Ok(since) => since.is_some(),
             Err(Failure::Final(_)) => false,
@@ -105,7 +100,7 @@ impl Cluster {
 
     /// Returns a recent revision of the cluster, or `None` if this node ignores idempotency keys.
     async fn recent_revision(&self, node: &str, left: Duration) -> Result<Option<u64>, Failure> {
-        let known = self.revisions.lock().get(node).copied();
+        let known = self.revisions.0.lock().get(node).copied();
         if let Some((since, _)) = known.filter(|(_, at)| at.elapsed() < RECENT) {
             return Ok(since);
         }
@@ -117,7 +112,7 @@ impl Cluster {
             Err(Failure::Unreached(why)) => return Err(Failure::Unreached(Unreached { sent: false, ..why })),
             Err(failure) => return Err(failure),
         };
-        self.revisions.lock().insert(node.to_owned(), (since, Instant::now()));
+        self.revisions.0.lock().insert(node.to_owned(), (since, Instant::now()));
         Ok(since)
     }
 }
@@ -147,7 +142,7 @@ mod tests {
         let writes = writes.clone();
         let write = move |headers: HeaderMap| {
             let text = |name| headers.get(name).map(|value| value.to_str().unwrap().to_owned());
-            writes.lock().unwrap().push([KEY, SINCE].map(text));
+            writes.lock().push([KEY, SINCE].map(text));
             std::future::ready((status, DOCUMENT))
         };
         let support = json!({ "schema": "tenure/v1", "since": since }).to_string();
@@ -165,7 +160,7 @@ mod tests {
         let broken = node(&writes, Some(7), StatusCode::BAD_GATEWAY).await;
         let (old, new) = (node(&writes, None, StatusCode::OK).await, node(&writes, Some(9), StatusCode::OK).await);
         assert_eq!(write(vec![broken, old, new.clone()]).await.unwrap().node, new);
-        let writes = writes.lock().unwrap();
+        let writes = writes.lock();
         assert!(writes.len() == 2 && writes[0] == writes[1] && writes[0][1].as_deref() == Some("7"), "{writes:?}");
     }
 
@@ -174,6 +169,6 @@ mod tests {
         let writes = Writes::default();
         let (old, new) = (node(&writes, None, StatusCode::BAD_GATEWAY), node(&writes, Some(9), StatusCode::OK));
         assert!(write(vec![old.await, new.await]).await.unwrap_err().maybe_applied);
-        assert_eq!(*writes.lock().unwrap(), [[None, None]]);
+        assert_eq!(*writes.lock(), [[None, None]]);
     }
 }

@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::unistd::geteuid;
+use parking_lot::Mutex;
 
 use super::Credentials;
 use super::connector::HTTPS;
@@ -38,12 +38,12 @@ impl LocalNodes {
     /// Returns the address at which a client with these credentials reaches `node`, if it is another one.
     pub(super) async fn way_to(&self, node: &str, credentials: &Credentials) -> Option<String> {
         let dialled = loopback(node)?;
-        let known = self.known().get(node).cloned();
+        let known = self.known.lock().get(node).cloned();
         let (directions, user) = match known {
             Some(known) => known,
             None => {
                 let read = signpost::read(dialled, self.is_default).await?;
-                self.known().insert(node.to_owned(), read.clone());
+                self.known.lock().insert(node.to_owned(), read.clone());
                 read
             }
         };
@@ -56,11 +56,7 @@ impl LocalNodes {
 
     /// Forgets the directions to a node that was not reached. It may come back with other settings.
     pub(super) fn forget(&self, node: &str) {
-        self.known().remove(node);
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, (Directions, u32)>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().remove(node);
     }
 }
 
@@ -92,7 +88,7 @@ mod tests {
             let (listen, socket) = ("0.0.0.0:7480".parse().unwrap(), socket.path().to_owned());
             let local = LocalNodes::new(is_default);
             let directions = Directions { listen, socket, is_https: true, needs_token };
-            local.known().insert("127.0.0.1:7480".into(), (directions, user));
+            local.known.lock().insert("127.0.0.1:7480".into(), (directions, user));
             local.way_to("127.0.0.1:7480", credentials).await
         };
         let (own, none, at_socket) = (geteuid().as_raw(), Credentials::default(), socket.path().display());

@@ -2,9 +2,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -25,7 +26,7 @@ impl Meter {
     /// Returns the bytes that have arrived at either end, or `None` if the connection is closed.
     pub(super) fn bytes(&self) -> Option<u64> {
         let counted = self.0.upgrade()?;
-        let counted = counted.lock().ok()?;
+        let counted = counted.lock();
         // The kernel accepts megabytes before it has sent them.
         Some(counted.bytes.saturating_sub(platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
     }
@@ -39,15 +40,11 @@ impl Metered {
     pub(super) fn meter(&self) -> Meter {
         Meter(Arc::downgrade(&self.0))
     }
-
-    fn lock(&self) -> MutexGuard<'_, Counted> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl AsyncRead for Metered {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (mut counted, before) = (self.lock(), buffer.filled().len());
+        let (mut counted, before) = (self.0.lock(), buffer.filled().len());
         ready!(Pin::new(&mut counted.stream).poll_read(context, buffer))?;
         counted.bytes += (buffer.filled().len() - before) as u64;
         Poll::Ready(Ok(()))
@@ -64,7 +61,7 @@ impl AsyncWrite for Metered {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut counted = self.lock();
+        let mut counted = self.0.lock();
         let written = ready!(Pin::new(&mut counted.stream).poll_write_vectored(context, parts))?;
         counted.bytes += written as u64;
         Poll::Ready(Ok(written))
@@ -75,10 +72,10 @@ impl AsyncWrite for Metered {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_flush(context)
+        Pin::new(&mut self.0.lock().stream).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_shutdown(context)
+        Pin::new(&mut self.0.lock().stream).poll_shutdown(context)
     }
 }

@@ -41,7 +41,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -49,14 +49,14 @@ mod tests {
     fn one_note_is_printed_until_a_node_answers() {
         let notes = Arc::new(Mutex::new(Vec::new()));
         let printed = notes.clone();
-        let silence = Silence::new(move |note| printed.lock().unwrap().push(note));
+        let silence = Silence::new(move |note| printed.lock().push(note));
         let left = Duration::from_secs(50);
         for seconds in [1, 3, 4] {
             silence.lasts(Duration::from_secs(seconds), "connection refused", left);
         }
-        assert_eq!(*notes.lock().unwrap(), ["no node answers: connection refused; trying for another 50s"]);
+        assert_eq!(*notes.lock(), ["no node answers: connection refused; trying for another 50s"]);
         silence.end();
         silence.lasts(SILENCE, "connection refused", left);
-        assert_eq!(notes.lock().unwrap().len(), 2);
+        assert_eq!(notes.lock().len(), 2);
     }
 }

@@ -3,9 +3,10 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, io};
 
+use parking_lot::Mutex;
 use security::{FileStamp, HttpsClient, Keyring, Rejection};
 
 use crate::parse;
@@ -29,7 +30,7 @@ impl Trust {
             Self::Secret(keyring) => HttpsClient::new(&keyring.authorities()),
             Self::File(file) => {
                 let (stamp, client) = &**file;
-                let client = || client.lock().unwrap_or_else(PoisonError::into_inner);
+                let client = || client.lock();
                 // A file that is half written changes again when it is complete.
                 stamp.if_changed(|path| read(path).into_iter().for_each(|new| *client() = new));
                 Ok(client().clone())

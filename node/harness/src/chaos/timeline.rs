@@ -5,10 +5,10 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 
 use super::{Fault, Round};
 
@@ -67,7 +67,7 @@ impl Timeline {
     /// Returns the faults so far, in their order. Faults that the test has injected by hand are not included.
     #[must_use]
     pub fn faults(&self) -> Vec<InjectedFault> {
-        lock(&self.0.state).faults.clone()
+        self.0.state.lock().faults.clone()
     }
 }
 
@@ -91,36 +91,36 @@ impl Timeline {
 
     /// Sets the number of the workload's call that begins.
     pub fn set_call(&self, number: u64) {
-        lock(&self.0.state).call = Some(number);
+        self.0.state.lock().call = Some(number);
     }
 
     /// Tells a Rust test how to repeat its last schedule.
     pub fn print_seed(&self) {
-        if let Some(seed) = lock(&self.0.state).seed {
+        if let Some(seed) = self.0.state.lock().seed {
             eprintln!("to repeat this schedule, set TENURE_SEED={seed}");
         }
     }
 
     pub(crate) fn mark_in(&self, log: PathBuf) {
-        lock(&self.0.state).logs.push(log);
+        self.0.state.lock().logs.push(log);
     }
 
     pub(crate) fn record(&self, event: Event, text: &str) {
         (self.0.print)(self.0.began.elapsed(), event, text);
         let mark = format!("{:.6} {LOG_MARK} {text}\n", jiff::Timestamp::now());
-        for log in &lock(&self.0.state).logs {
+        for log in &self.0.state.lock().logs {
             // A log that cannot be written fails the test in another place.
             let _ = OpenOptions::new().append(true).open(log).and_then(|mut log| log.write_all(mark.as_bytes()));
         }
     }
 
     pub(super) fn begin_schedule(&self, seed: u64) {
-        lock(&self.0.state).seed = Some(seed);
+        self.0.state.lock().seed = Some(seed);
         self.note(format_args!("chaos begins, seed {seed}"));
     }
 
     pub(super) fn begin_fault(&self, round: &Round) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let (call, nodes) = (state.call, round.victims.clone());
         let calls = call.unwrap_or(0)..=u64::MAX;
         state.faults.push(InjectedFault { fault: round.fault, nodes, calls, began: Instant::now(), ended: None });
@@ -129,7 +129,7 @@ impl Timeline {
     }
 
     pub(super) fn end_fault(&self) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let call = state.call;
         if let Some(fault) = state.faults.last_mut() {
             (fault.calls, fault.ended) = (*fault.calls.start()..=call.unwrap_or(0), Some(Instant::now()));

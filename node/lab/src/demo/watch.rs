@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::cluster::status;
 use api::types::{Role, Status};
 use harness::ask;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -79,7 +80,7 @@ impl Watch {
 
     /// Returns the nodes that reported to be the leader, by epoch.
     pub(super) fn leaders(&self) -> BTreeMap<u64, BTreeSet<usize>> {
-        lock(&self.seen).leaders.clone()
+        self.seen.lock().leaders.clone()
     }
 }
 
@@ -88,7 +89,7 @@ fn note(index: usize, status: &Status, seen: &Mutex<Seen>, sender: &watch::Sende
         return;
     }
     let epoch = status.epoch;
-    lock(seen).leaders.entry(epoch).or_default().insert(index);
+    seen.lock().leaders.entry(epoch).or_default().insert(index);
     if status.master_is_fresh {
         sender.send_if_modified(|reign| {
             let is_newer = reign.as_ref().is_none_or(|reign| reign.epoch < epoch);
@@ -98,10 +99,6 @@ fn note(index: usize, status: &Status, seen: &Mutex<Seen>, sender: &watch::Sende
             is_newer
         });
     }
-}
-
-fn lock(seen: &Mutex<Seen>) -> std::sync::MutexGuard<'_, Seen> {
-    seen.lock().expect("nothing panics while it is held")
 }
 
 const EVERY: Duration = Duration::from_millis(40);
@@ -120,7 +117,7 @@ mod tests {
         note(0, &status(1, Role::Leader, true), &seen, &sender);
         note(1, &status(1, Role::Leader, true), &seen, &sender);
         note(2, &status(1, Role::Follower, true), &seen, &sender);
-        assert_eq!(lock(&seen).leaders[&1], BTreeSet::from([0, 1]));
+        assert_eq!(seen.lock().leaders[&1], BTreeSet::from([0, 1]));
         assert_eq!(reign.borrow().as_ref().map(|reign| reign.index), Some(0));
     }
 
@@ -130,7 +127,7 @@ mod tests {
         note(1, &status(2, Role::Leader, true), &seen, &sender);
         note(0, &status(1, Role::Leader, true), &seen, &sender);
         note(2, &status(3, Role::Leader, false), &seen, &sender);
-        assert_eq!(lock(&seen).leaders.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
+        assert_eq!(seen.lock().leaders.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(reign.borrow().as_ref().map(|reign| reign.epoch), Some(2));
     }
 }

@@ -11,10 +11,11 @@ use std::fs::File;
 use std::iter;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use nix::unistd::{Pid, getsid};
+use parking_lot::Mutex;
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 use super::mark::mark_of;
@@ -94,15 +95,14 @@ pub(super) static STARTS: Starts = Starts(Mutex::new(VecDeque::new()));
 
 impl Starts {
     pub(super) fn note(&self, session: Pid, begun: Instant) {
-        let mut starts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut starts = self.0.lock();
         starts.push_front((session, begun));
         starts.truncate(STARTS_MAX);
     }
 
     /// Returns all ids since the start of a session. Returns `None` if they are unknown or many, or may have wrapped around.
     fn candidates(&self, session: Pid, last_id: fn() -> Option<i32>) -> Option<Vec<Pid>> {
-        let (_, begun) =
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().find(|(id, _)| *id == session)?;
+        let (_, begun) = *self.0.lock().iter().find(|(id, _)| *id == session)?;
         let (first, last) = (session.as_raw(), last_id()?);
         let is_recent = begun.elapsed() <= AGE_MAX && (0..=NEWER_MAX).contains(&(last - first));
         is_recent.then(|| (first..=last).map(Pid::from_raw).collect())
@@ -112,7 +112,7 @@ impl Starts {
 /// Runs a search with a recent census and the last id that was given out.
 fn with_census(search: impl FnOnce(&mut Census, Option<i32>) -> Vec<Pid>) -> Vec<Pid> {
     static CENSUS: Mutex<Option<Census>> = Mutex::new(None);
-    let mut shared = CENSUS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = CENSUS.lock();
     let mut last = last_id();
     shared.take_if(|census| census.taken.elapsed() > AGE_MAX || census.newer(last).is_none());
     let census = shared.get_or_insert_with(|| {

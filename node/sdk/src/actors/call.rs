@@ -6,12 +6,13 @@
 
 use std::collections::HashMap;
 use std::future::IntoFuture;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use protocol::MessageId;
 use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
 use protocol::state::{
@@ -171,7 +172,7 @@ impl Exchange {
     /// Waits for the reply to a call that the cluster has accepted.
     pub(super) async fn reply(&self, id: MessageId) -> Result<Bytes, Error> {
         let result = self.result(id).await?;
-        self.client.received().lock().entry(self.actor.kind.clone()).or_default().push(id);
+        self.client.received().0.lock().entry(self.actor.kind.clone()).or_default().push(id);
         result.map_err(|failure| self.error(failure))
     }
 
@@ -218,12 +219,8 @@ impl Exchange {
 
 impl Received {
     pub(super) fn take(&self, kind: &SetId) -> Vec<MessageId> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         all.get_mut(kind).map(|ids| ids.split_off(ids.len().saturating_sub(MAX_ACTOR_STEPS))).unwrap_or_default()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<SetId, Vec<MessageId>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,12 +6,13 @@
 //! * Handlers run on the runtime of the application, never on the thread of the control plane.
 //! * All work of a host is dropped when its session ends. The node then joins again with a new one.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
+use parking_lot::Mutex;
 use protocol::client::{Consistency, Work};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
 use protocol::state::bounds::MAX_SHARDS;
@@ -29,7 +30,6 @@ use super::spread;
 use crate::client::{Client, ClientInternals as _, polling, until_answered};
 use crate::coordination::session::Session;
 use crate::error::Error;
-use crate::mutex::lock;
 
 /// A kind of durable or sharded actor, or a singleton, with its code.
 #[derive(Clone)]
@@ -159,7 +159,7 @@ impl Hosts {
     /// The singletons stop in the middle: sharded actors may call them, and their `post_stop` may call sharded actors.
     /// Cancellation safe.
     pub async fn quiesce<F: Future>(&self, flush: impl Fn() -> F) {
-        let limit = self.kinds.iter().map(|kind| *lock(&kind.quiescing_max)).max().unwrap_or_default();
+        let limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
         let steps = async {
             self.kinds.iter().for_each(|kind| kind.quiescing.send_modify(|is_quiescing| *is_quiescing = true));
             future::join_all(self.kinds.iter().map(|kind| kind.quiescing.closed())).await;

@@ -5,16 +5,16 @@
 //! drives the request.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use protocol::state::bounds::MAX_BATCH_MESSAGES;
 use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operation, Refused, Sent, SetId};
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::mutex::lock;
 
 /// The newest group of each kind, for the clients that have one backend and may write. So messages of two tokens share
 /// no request.
@@ -64,13 +64,13 @@ impl Outbox {
     }
 
     fn newest(&self, kind: &SetId) -> Option<Arc<Group>> {
-        lock(&self.0).get(kind)?.upgrade()
+        self.0.lock().get(kind)?.upgrade()
     }
 
     fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<Group> {
         let stage = Mutex::new(Stage::Open(vec![first]));
         let group = Arc::new(Group { client: client.clone(), kind: kind.clone(), stage });
-        lock(&self.0).insert(kind.clone(), Arc::downgrade(&group));
+        self.0.lock().insert(kind.clone(), Arc::downgrade(&group));
         group
     }
 }
@@ -78,7 +78,7 @@ impl Outbox {
 impl Group {
     /// Adds a message and returns its index, unless the group is closed or full.
     fn join(&self, message: Keyed) -> Option<usize> {
-        match &mut *lock(&self.stage) {
+        match &mut *self.stage.lock() {
             Stage::Open(messages) if messages.len() < MAX_BATCH_MESSAGES => {
                 messages.push(message);
                 Some(messages.len() - 1)
@@ -95,7 +95,7 @@ impl Group {
     }
 
     fn close(&self) -> Request {
-        let mut stage = lock(&self.stage);
+        let mut stage = self.stage.lock();
         let request = match &mut *stage {
             Stage::Sent(request) => return request.clone(),
             Stage::Open(messages) => {
@@ -109,7 +109,7 @@ impl Group {
 
 impl Drop for Group {
     fn drop(&mut self) {
-        let mut groups = lock(&self.client.outbox().0);
+        let mut groups = self.client.outbox().0.lock();
         if groups.get(&self.kind).is_some_and(|newest| newest.strong_count() == 0) {
             groups.remove(&self.kind);
         }

@@ -163,9 +163,10 @@ const RISE_POLL_MIN: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use actors::KeptSession;
+    use parking_lot::Mutex;
     use protocol::state::{Answer, Capacity, Command, Host, MasterCommand, Offer, OpenSession, State, TaskPart};
     use protocol::version::Build;
     use protocol::{Incarnation, NodeId, Profile, SessionId, TaskId};
@@ -195,19 +196,19 @@ mod tests {
             while state.version() < version {
                 state.apply(state.time(), &Command::Raise { version: state.version().next() }, &mut Vec::new());
             }
-            *self.state.lock().unwrap() = Some(state);
+            *self.state.lock() = Some(state);
         }
 
         fn take_asked(&self) -> Vec<Query> {
-            std::mem::take(&mut self.asked.lock().unwrap())
+            std::mem::take(&mut self.asked.lock())
         }
     }
 
     impl Backend for Remote {
         fn call(&self, work: Work, waited: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
             let Work::Read(query, _) = work else { panic!("a write was sent") };
-            let answer = self.state.lock().unwrap().as_ref().map(|state| state.query(&query));
-            self.asked.lock().unwrap().push(query);
+            let answer = self.state.lock().as_ref().map(|state| state.query(&query));
+            self.asked.lock().push(query);
             std::future::ready(answer.ok_or(Error::NoQuorum { maybe_applied: false, waited, master: None })).boxed()
         }
 

@@ -2,10 +2,9 @@
 //!
 //! A test may hold a guard in its own task, which the test cluster cannot stop. So the guard stands still by itself.
 
-use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
-use crate::mutex::lock;
+use parking_lot::Mutex;
 
 /// The switch that pauses all guards of one client.
 #[derive(Debug, Default)]
@@ -22,7 +21,7 @@ struct State {
 impl Pause {
     /// Begins or ends a pause.
     pub fn set(&self, is_paused: bool) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if std::mem::replace(&mut state.is_paused, is_paused) && !is_paused {
             state.ended += 1;
             state.wakers.drain(..).for_each(Waker::wake);
@@ -46,7 +45,7 @@ impl<'a> Pauses<'a> {
     /// poll.
     pub(crate) fn poll_running(&mut self, cx: &Context<'_>) -> Poll<bool> {
         let Some(pause) = self.pause else { return Poll::Ready(false) };
-        let mut state = lock(&pause.0);
+        let mut state = pause.0.lock();
         if !state.is_paused {
             return Poll::Ready(self.seen.replace(state.ended).is_some_and(|seen| seen != state.ended));
         }

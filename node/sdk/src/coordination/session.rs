@@ -347,9 +347,8 @@ const UNLABELLED: &str = "client";
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-
     use actors::KeptSession;
+    use parking_lot::Mutex;
     use protocol::client::Work;
     use protocol::state::Answer;
     use protocol::{Nanos, Profile};
@@ -376,7 +375,7 @@ mod tests {
         }
 
         fn end(&self, session: SessionId) {
-            self.ended.lock().unwrap().push(session);
+            self.ended.lock().push(session);
         }
 
         fn host(&self) -> Option<protocol::state::Host> {
@@ -393,7 +392,7 @@ mod tests {
             let session = client.session(Duration::from_secs(6)).await.unwrap();
             let clone = session.clone();
             assert_eq!(session.close().now_or_never(), closed);
-            let ended = deaf.ended.lock().unwrap().clone();
+            let ended = deaf.ended.lock().clone();
             assert_eq!(ended, [SessionId(7)]);
             drop(clone);
         }

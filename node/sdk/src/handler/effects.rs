@@ -1,9 +1,11 @@
 //! Task effects: changes of keys and counters that are written together with the result of an attempt.
 
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::state::bounds::{MAX_EFFECTS, MAX_KEY};
 use protocol::state::{TaskEffect, key_hash};
 use protocol::wire::MAX_VALUE;
@@ -11,7 +13,6 @@ use protocol::wire::MAX_VALUE;
 use crate::handler::conversions::wrappable;
 use crate::handler::slot::Slot;
 use crate::handler::task_error::TaskError;
-use crate::mutex::lock;
 
 /// Changes to keys and counters that are committed together with the result of an attempt.
 ///
@@ -44,6 +45,9 @@ pub struct Effects {
     /// The effects of the steps whose code runs.
     steps: Mutex<Vec<Arc<Self>>>,
 }
+
+// A panic leaves only whole effects in the lists.
+impl RefUnwindSafe for Effects {}
 
 tokio::task_local! {
     /// The effects of the step whose code is polled.
@@ -128,34 +132,34 @@ impl Effects {
     /// Returns all effects. Later ones are refused.
     #[doc(hidden)]
     pub fn take(&self) -> Vec<TaskEffect> {
-        lock(&self.gathered).take().unwrap_or_default()
+        self.gathered.lock().take().unwrap_or_default()
     }
 
     /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code,
     /// so they would be lost otherwise.
     pub(crate) async fn divert<T>(&self, step: &Arc<Self>, code: impl Future<Output = T>) -> T {
-        lock(&self.steps).push(Arc::clone(step));
+        self.steps.lock().push(Arc::clone(step));
         let returned = IN_STEP.scope(Arc::clone(step), code).await;
-        lock(&self.steps).retain(|other| !Arc::ptr_eq(other, step));
+        self.steps.lock().retain(|other| !Arc::ptr_eq(other, step));
         returned
     }
 
     /// Drops the changes of the keys with these hashes, which a later step has written.
     pub(crate) fn supersede(&self, written: &[u64]) {
-        if let Some(gathered) = lock(&self.gathered).as_mut() {
+        if let Some(gathered) = self.gathered.lock().as_mut() {
             gathered.retain(|effect| effect.key().is_none_or(|key| !written.contains(&key_hash(key))));
         }
     }
 
     /// Returns the size of all effects, in bytes.
     pub(crate) fn size(&self) -> usize {
-        lock(&self.gathered).iter().flatten().map(TaskEffect::size).sum()
+        self.gathered.lock().iter().flatten().map(TaskEffect::size).sum()
     }
 
     /// Returns the effects of the step that the caller is part of. Threads and spawned tasks count as part of the only
     /// one. A future that the handler polls beside the step does not, because each attempt runs it.
     fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
-        match lock(&self.steps).as_slice() {
+        match self.steps.lock().as_slice() {
             [] => Ok(None),
             _ if Slot::current_holder().is_some() => Ok(IN_STEP.try_with(Arc::clone).ok()),
             [only] => Ok(Some(Arc::clone(only))),
@@ -167,7 +171,7 @@ impl Effects {
         if let Some(step) = self.step_of_caller()? {
             return step.gather(effect).map(|_| self);
         }
-        let mut gathered = lock(&self.gathered);
+        let mut gathered = self.gathered.lock();
         let gathered = gathered.as_mut().ok_or(EffectError::Ended)?;
         let name = effect.name().len();
         if name == 0 || name > MAX_KEY {

@@ -27,11 +27,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use platform::{Mark, ProcessSession, system};
 
 /// The hidden verb of the janitor.
@@ -63,7 +64,7 @@ impl Janitor {
 
     /// Returns true if the janitor has ended, which it does only if it is killed.
     pub(crate) fn has_ended(&self) -> bool {
-        !matches!(self.process.lock().unwrap_or_else(PoisonError::into_inner).try_wait(), Ok(None))
+        !matches!(self.process.lock().try_wait(), Ok(None))
     }
 
     /// Returns the pipe, at which a child can announce its own group.

@@ -12,9 +12,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use protocol::TaskId;
 use protocol::state::{MemberView, StepKind, StepOutcome, StepRecord};
 use tokio::sync::OnceCell;
@@ -165,26 +166,26 @@ impl Journal {
     }
 
     pub(crate) fn open(&self) -> MutexGuard<'_, OpenSteps> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Returns false if the attempt has had a step with this name.
     pub(crate) fn claim(&self, name: &str) -> bool {
-        let mut facts = self.facts();
+        let mut facts = self.facts.lock();
         facts.last_setbacks.clear();
         facts.used.insert(name.to_owned())
     }
 
     /// Reads the steps that the worker lacks, and wakes the parked steps that are ready.
     pub(crate) async fn read(&self, client: &Client, task: TaskId) -> Result<(), Error> {
-        let cursor = self.known().get_or_insert_with(|| client.step_cache().take(task)).cursor();
-        let batches = self.facts().withdrawn_batches;
+        let cursor = self.known.lock().get_or_insert_with(|| client.step_cache().take(task)).cursor();
+        let batches = self.facts.lock().withdrawn_batches;
         let update = Update::read(client, task, cursor).await?;
         // It may show a signal that has returned to the queue since then.
-        if self.facts().withdrawn_batches != batches && self.loaded.initialized() {
+        if self.facts.lock().withdrawn_batches != batches && self.loaded.initialized() {
             return Ok(());
         }
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let known = known.get_or_insert_default();
         known.apply(update);
         self.open().note_read(known.all());
@@ -193,8 +194,8 @@ impl Journal {
 
     /// Takes the steps of the first read for those that were stored before this attempt.
     pub(crate) fn note_loaded(&self) {
-        let known = self.known();
-        let mut facts = self.facts();
+        let known = self.known.lock();
+        let mut facts = self.facts.lock();
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
@@ -203,11 +204,11 @@ impl Journal {
 
     /// Notes that the handler has dropped a wait that may take a signal.
     pub(crate) fn note_cancelled(&self, name: &str) {
-        self.facts().cancelled.push(name.to_owned());
+        self.facts.lock().cancelled.push(name.to_owned());
     }
 
     pub(crate) fn withdrawals(&self) -> Option<Withdrawals> {
-        self.facts().withdrawals.clone()
+        self.facts.lock().withdrawals.clone()
     }
 
     /// Returns the batch of withdrawals that is in flight, or else a new one if any wait needs it.
@@ -216,7 +217,7 @@ impl Journal {
         has_checkpoint: bool,
         send: impl FnOnce(Vec<(String, bool)>) -> Withdrawals,
     ) -> Option<Withdrawals> {
-        let Facts { cancelled, stored, unreceived, used, withdrawals, .. } = &mut *self.facts();
+        let Facts { cancelled, stored, unreceived, used, withdrawals, .. } = &mut *self.facts.lock();
         if withdrawals.is_none() {
             // The cluster does not know whether a checkpoint contains the signal of a wait.
             if has_checkpoint {
@@ -231,7 +232,7 @@ impl Journal {
 
     /// Notes the answers to a batch of withdrawals, unless another step has done so.
     pub(crate) fn note_withdrawn(&self, batch: &Withdrawals, records: Vec<StepRecord>) {
-        let mut facts = self.facts();
+        let mut facts = self.facts.lock();
         if facts.withdrawals.take_if(|known| known.ptr_eq(batch)).is_none() {
             return;
         }
@@ -244,12 +245,12 @@ impl Journal {
 
     /// Keeps the children of an ended step for later attempts on this worker.
     pub(crate) fn keep_children(&self, ended: &StepRecord, children: &[MemberView]) {
-        self.known().iter_mut().for_each(|known| known.keep_children(ended, children));
+        self.known.lock().iter_mut().for_each(|known| known.keep_children(ended, children));
     }
 
     /// Leaves the steps that were read to the next attempt of the task on this worker.
     pub(crate) fn hand_on(&self, client: &Client, task: TaskId) {
-        if let Some(known) = self.known().take() {
+        if let Some(known) = self.known.lock().take() {
             client.step_cache().put(task, known);
         }
     }
@@ -257,12 +258,12 @@ impl Journal {
     /// Returns true if an earlier attempt has come to a step to which this one has not.
     pub(crate) fn is_behind(&self) -> bool {
         let is_withdrawn = |step: &StepRecord| step.kind == StepKind::Signal && step.attempt > 0;
-        self.facts().stored.values().any(|step| step.began.is_some() || is_withdrawn(step))
+        self.facts.lock().stored.values().any(|step| step.began.is_some() || is_withdrawn(step))
     }
 
     /// Returns the stored step with this name, or counts a new one. Call this once for each name.
     pub(crate) fn take_stored(&self, name: &str) -> Option<StepRecord> {
-        let mut facts = self.facts();
+        let mut facts = self.facts.lock();
         let stored = facts.stored.remove(name);
         facts.count += usize::from(stored.is_none());
         stored
@@ -270,13 +271,13 @@ impl Journal {
 
     /// Returns the number of the task's steps, as far as this attempt knows them.
     pub(crate) fn count(&self) -> usize {
-        self.facts().count
+        self.facts.lock().count
     }
 
     /// Notes the answer to a change of a step.
     pub(crate) fn note_answer(&self, record: &StepRecord) {
         self.open().note_end(record);
-        let mut facts = self.facts();
+        let mut facts = self.facts.lock();
         facts.has_stored = true;
         facts.is_draining = record.is_draining;
         if record.outcome.is_some() {
@@ -285,21 +286,21 @@ impl Journal {
     }
 
     pub(crate) fn has_stored(&self) -> bool {
-        self.facts().has_stored
+        self.facts.lock().has_stored
     }
 
     pub(crate) fn last_ended(&self) -> Option<String> {
-        self.facts().last_ended.clone()
+        self.facts.lock().last_ended.clone()
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.facts().is_draining
+        self.facts.lock().is_draining
     }
 
     /// Notes that a step returns a setback to the handler.
     pub(crate) fn note_setback(&self, began: Ticket, name: &str, setback: Setback) {
         let ended = self.open().newest();
-        let mut facts = self.facts();
+        let mut facts = self.facts.lock();
         facts.setbacks += 1;
         facts.last_setbacks.push(name.to_owned());
         if setback == Setback::Failure {
@@ -309,22 +310,22 @@ impl Journal {
 
     /// Returns the setbacks on which the handler has built nothing.
     pub(crate) fn last_setbacks(&self) -> Vec<String> {
-        self.facts().last_setbacks.clone()
+        self.facts.lock().last_setbacks.clone()
     }
 
     /// Returns the number of setbacks, unless the cluster knows that the handler has continued after all of them.
     pub(crate) fn unannounced(&self) -> Option<usize> {
-        let facts = self.facts();
+        let facts = self.facts.lock();
         (facts.announced < facts.setbacks).then_some(facts.setbacks)
     }
 
     pub(crate) fn note_announced(&self, setbacks: usize) {
-        self.facts().announced = setbacks;
+        self.facts.lock().announced = setbacks;
     }
 
     /// Returns a step that has failed, and the failed steps that were open beside it.
     pub(crate) fn failed_with(&self, name: &str) -> BTreeSet<String> {
-        let facts = self.facts();
+        let facts = self.facts.lock();
         let Some(own) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
         let beside = facts.failures.iter().filter(|other| other.began <= own.ended && own.began <= other.ended);
         beside.map(|failure| failure.name.clone()).collect()
@@ -337,15 +338,6 @@ impl Journal {
             place = &earlier.next;
         }
         place.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
-    }
-
-    fn known(&self) -> MutexGuard<'_, Option<KnownSteps>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn facts(&self) -> MutexGuard<'_, Facts> {
-        // No code can panic while it holds this lock.
-        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,8 +6,8 @@
 //! * The cache has a limited size. The tasks that were suspended first give way.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use protocol::TaskId;
 use protocol::state::{MemberView, NewSteps, Query, StepCursor, StepQuery, StepRecord};
 
@@ -92,7 +92,7 @@ impl KnownSteps {
 impl StepCache {
     /// Removes the steps of a task, for the attempt that begins.
     pub(crate) fn take(&self, task: TaskId) -> KnownSteps {
-        self.entries().remove(task).unwrap_or_default()
+        self.0.lock().remove(task).unwrap_or_default()
     }
 
     /// Keeps the steps of a task that is suspended.
@@ -101,7 +101,7 @@ impl StepCache {
         if steps.cursor == StepCursor::default() || bytes > CACHE_BYTES / 2 {
             return;
         }
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         entries.remove(task);
         while entries.bytes + bytes > CACHE_BYTES
             && let Some((_, &oldest)) = entries.by_age.first_key_value()
@@ -112,10 +112,6 @@ impl StepCache {
         entries.by_age.insert(age, task);
         entries.by_task.insert(task, Entry { steps, age, bytes });
         entries.bytes += bytes;
-    }
-
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -169,6 +165,6 @@ mod tests {
             cache.put(TaskId(task), steps);
         }
         assert_eq!([1, 2, 3, 4].map(|task| names(&cache.take(TaskId(task))).len()), [0, 0, 1, 1]);
-        assert_eq!(cache.entries().bytes, 0);
+        assert_eq!(cache.0.lock().bytes, 0);
     }
 }

@@ -1,8 +1,9 @@
 //! The lease of a node's worker, as its attempts see it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use actors::WorkerLease;
+use parking_lot::Mutex;
 
 /// The newest lease of a worker. Its clones share it.
 #[derive(Clone, Debug, Default)]
@@ -11,10 +12,10 @@ pub struct SharedLease(Arc<Mutex<Option<WorkerLease>>>);
 impl SharedLease {
     /// Replaces the lease.
     pub fn set(&self, lease: WorkerLease) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(lease);
+        *self.0.lock() = Some(lease);
     }
 
     pub(crate) fn get(&self) -> Option<WorkerLease> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }

@@ -13,12 +13,13 @@
 //! * The log refuses the reports of an attempt that was replaced, by their fence.
 //! * The checkpoint is removed together with the result of the task.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::types::TaskProgress;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::state::{self, AttemptReport, Operation, Value};
 use protocol::{Attempt, Fence, TaskId};
 use tokio::runtime::Handle;
@@ -30,7 +31,6 @@ use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_logs::AttemptLog;
-use crate::mutex::lock;
 
 /// The reports of one attempt. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ pub struct UntilEnd(Arc<Shared>);
 impl Drop for UntilEnd {
     fn drop(&mut self) {
         self.0.log.close();
-        *lock(&self.0.progress) = Progress::Ended;
+        *self.0.progress.lock() = Progress::Ended;
     }
 }
 
@@ -81,7 +81,7 @@ impl Reports {
 
     /// Sets the progress. The first call starts the future that stores it, on `runtime`.
     pub(crate) fn set_progress(&self, client: &Client, attempt: (Attempt, Fence), runtime: &Handle, now: TaskProgress) {
-        let mut progress = lock(&self.0.progress);
+        let mut progress = self.0.progress.lock();
         match &*progress {
             Progress::None => {
                 let (sender, changes) = watch::channel(now);
@@ -101,7 +101,7 @@ impl Reports {
 
     /// Tries to store the last progress at once, because it stays visible while the task waits.
     pub(crate) async fn flush_progress(&self, cx: &TaskCx) {
-        let last = match &*lock(&self.0.progress) {
+        let last = match &*self.0.progress.lock() {
             Progress::Reported(sender) => TaskProgress::clone(&sender.borrow()),
             Progress::None | Progress::Ended => return,
         };

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::TaskId;
 use protocol::state::Parent;
 
@@ -63,7 +64,7 @@ impl Slot {
 
     /// Returns the oldest task for which the handler waits.
     pub fn awaited(&self) -> Option<TaskId> {
-        self.lender.as_ref()?.waits().keys().find_map(|task| *task)
+        self.lender.as_ref()?.waits.lock().keys().find_map(|task| *task)
     }
 
     /// Lends the slot of the calling handler, if there is one, until the result is dropped.
@@ -104,7 +105,7 @@ impl Lender {
 
     fn count(&self, task: Option<TaskId>, change: isize) {
         // The lock keeps the messages in order.
-        let mut waits = self.waits();
+        let mut waits = self.waits.lock();
         let had_none = waits.is_empty();
         let count = waits.remove(&task).unwrap_or(0).saturating_add_signed(change);
         if count > 0 {
@@ -113,10 +114,6 @@ impl Lender {
         if had_none != waits.is_empty() {
             (self.tell)(had_none);
         }
-    }
-
-    fn waits(&self) -> MutexGuard<'_, Waits> {
-        self.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -18,10 +18,10 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::state::compat::attached_key;
 use protocol::state::{AttemptReport, HistoryEvent, HistoryLine, Operation, TaskPart, TaskState, TaskView};
 use protocol::{Fence, SessionId, TaskId};
@@ -120,7 +120,7 @@ impl Attachments {
     }
 
     fn follow(&self, session: SessionId) -> watch::Receiver<Life> {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         // Remove the sessions that are no longer watched.
         sessions.retain(|_, life| life.has_changed().is_ok());
         let life = sessions.entry(session).or_insert_with(|| {

@@ -12,13 +12,13 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::links::cluster::FileRef;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -62,7 +62,7 @@ impl Downloads {
     /// Removes and returns a download whose next part begins at this offset.
     pub(super) fn take(&self, file: FileRef, offset: u64) -> Option<Download> {
         self.close_abandoned();
-        let mut idle = lock(&self.idle);
+        let mut idle = self.idle.lock();
         let index = idle.iter().position(|(download, _)| download.file == file && download.unread.start == offset)?;
         Some(idle.swap_remove(index).0)
     }
@@ -70,13 +70,13 @@ impl Downloads {
     /// Keeps a download for the next read, unless it is complete.
     pub(super) fn keep(&self, download: Download) {
         if !download.unread.is_empty() {
-            lock(&self.idle).push((download, Instant::now()));
+            self.idle.lock().push((download, Instant::now()));
         }
     }
 
     /// Closes the downloads whose readers have stopped.
     pub(super) fn close_abandoned(&self) {
-        lock(&self.idle).retain(|(_, since)| since.elapsed() < IDLE_MAX);
+        self.idle.lock().retain(|(_, since)| since.elapsed() < IDLE_MAX);
     }
 }
 

@@ -24,13 +24,14 @@ mod upkeep;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::links::cluster::{FileId, FileRef};
 use api::diagnostic::{Code, Diagnostic};
 use api::paths;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::ClusterId;
 use protocol::text::{from_hex, hex};
 use tokio::sync::watch;
@@ -173,18 +174,14 @@ impl Store {
     }
 
     async fn siblings_of(&self, cluster: ClusterId) -> io::Result<Vec<String>> {
-        if let Some(known) = self.siblings().clone() {
+        if let Some(known) = self.siblings.lock().clone() {
             return Ok(known);
         }
         let (own, mut folders) = (cluster.to_string(), self.backend.folders().await?);
         folders.retain(|name| *name != own && is_hex(name, size_of::<ClusterId>()));
         folders.truncate(SIBLINGS_MAX);
-        *self.siblings() = Some(folders.clone());
+        *self.siblings.lock() = Some(folders.clone());
         Ok(folders)
-    }
-
-    fn siblings(&self) -> MutexGuard<'_, Option<Vec<String>>> {
-        self.siblings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes the fault behind an error, and logs a new one.

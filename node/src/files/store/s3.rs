@@ -14,7 +14,6 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
@@ -26,6 +25,7 @@ use object_store::{
     ClientOptions, GetOptions, MultipartUpload, ObjectStore as _, ObjectStoreExt as _, PutPayload, RetryConfig,
     RetryError,
 };
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 
@@ -58,7 +58,7 @@ impl Bucket {
     }
 
     fn client(&self) -> AmazonS3 {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.client.lock().clone()
     }
 
     fn locate(&self, key: &str) -> Location {
@@ -120,7 +120,7 @@ impl Backend for Bucket {
 
     fn reload(&self) -> Result<(), String> {
         let (client, _) = client_for(&self.name, &self.config, &self.variables)?;
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
+        *self.client.lock() = client;
         Ok(())
     }
 }

@@ -76,7 +76,7 @@ impl Store {
                 tracing::warn!("the old keys of the store stay in use: {why}");
             }
         }
-        *self.siblings() = None;
+        *self.siblings.lock() = None;
         let key = format!("{cluster}/{PROBE}{me}");
         let trial = async {
             self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES])).await?;

@@ -14,16 +14,16 @@
 //! * Invalid tokens cost the cluster little: see `refusals`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
+use parking_lot::Mutex;
 use protocol::access::Access;
 use protocol::state::bounds::MAX_TOKENS;
 use protocol::state::{TokenHash, TokenView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::mutex::lock;
 use sdk::os::service_thread::vital;
 use security::{Keyring, Token};
 use tokio_util::sync::CancellationToken;
@@ -128,7 +128,7 @@ impl KnownTokens {
         match self.refusals.look_up(&hash, from, Instant::now()) {
             Known::Invalid => return Ok(Err(unauthorized(INVALID))),
             // The limit does not concern clients that this node knows.
-            Known::TooMany if !lock(&self.found).contains_key(&hash) => return Ok(Err(too_many())),
+            Known::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
             Known::TooMany | Known::Nothing => {}
         }
         match self.look_up(hash, purpose).await? {
@@ -143,7 +143,7 @@ impl KnownTokens {
 
     /// Returns the holder that the other requests with this token and source have, or a new one.
     fn share(self: &Arc<Self>, hash: TokenHash, token: ValidToken, source: Source, confirmed: Instant) -> Arc<Holder> {
-        let mut holders = lock(&self.holders);
+        let mut holders = self.holders.lock();
         let shared = holders.get(&(hash, source)).and_then(Weak::upgrade);
         if let Some(holder) = shared.filter(|holder| holder.end().is_none()) {
             holder.note_confirmed(confirmed);
@@ -204,7 +204,7 @@ impl KnownTokens {
 
     /// Records the answer of the cluster to a question that was asked at the time `begun`.
     fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> Verdict {
-        let mut found = lock(&self.found);
+        let mut found = self.found.lock();
         let Some((token, left)) = answer else {
             found.remove(&hash);
             return Verdict::Invalid;
@@ -219,7 +219,7 @@ impl KnownTokens {
     /// Returns the last answer of the cluster, if that still counts.
     fn remembered(&self, hash: TokenHash) -> Option<Verdict> {
         let now = Instant::now();
-        let (token, until) = lock(&self.found).get(&hash).filter(|(_, until)| *until > now)?.clone();
+        let (token, until) = self.found.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
         // Another look-up would probably fail, too, and delay each part of an answer by its time limit.
         Some(Verdict::Valid { token, source: Source::Cluster, confirmed: (now + FRESH).min(until) })
     }
@@ -248,7 +248,7 @@ impl Holder {
     /// Returns an error unless the token was valid at most `age` before this call.
     pub(crate) async fn confirm_within(&self, age: Duration) -> Result<(), Error> {
         let asked = Instant::now();
-        let is_known = || self.end().is_some() || *lock(&self.confirmed) + age >= asked;
+        let is_known = || self.end().is_some() || *self.confirmed.lock() + age >= asked;
         if !is_known() {
             let _turn = self.turn.lock().await;
             if !is_known() {
@@ -302,7 +302,7 @@ impl Holder {
     }
 
     fn note_confirmed(&self, time: Instant) {
-        let mut confirmed = lock(&self.confirmed);
+        let mut confirmed = self.confirmed.lock();
         *confirmed = time.max(*confirmed);
     }
 }

@@ -13,11 +13,12 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
@@ -49,7 +50,7 @@ impl Newcomers {
     pub(crate) fn add(&self, from: SocketAddr) -> (Connection, usize) {
         let network = network(from.ip());
         let count = {
-            let mut counts = self.counts();
+            let mut counts = self.0.lock();
             let count = counts.entry(network).or_insert(0);
             *count += 1;
             *count
@@ -57,15 +58,11 @@ impl Newcomers {
         let place = Mutex::new(Some(Place { newcomers: self.clone(), network }));
         (Connection { from, has_asked: CancellationToken::new(), place }, count)
     }
-
-    fn counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut count) = self.newcomers.counts().entry(self.network) {
+        if let Entry::Occupied(mut count) = self.newcomers.0.lock().entry(self.network) {
             *count.get_mut() -= 1;
             if *count.get() == 0 {
                 count.remove();
@@ -88,10 +85,6 @@ impl Connection {
             () = is_silent => tracing::trace!(from = %connection.from, "a client has sent no request in time"),
         }
     }
-
-    fn place(&self) -> MutexGuard<'_, Option<Place>> {
-        self.place.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Records that the head of a request has arrived.
@@ -101,7 +94,7 @@ pub(crate) fn on_request() {
 
 /// Records that the client of the current request has a valid token, or needs none.
 pub(crate) fn on_admission() {
-    let _ = CURRENT.try_with(|connection| drop(connection.place().take()));
+    let _ = CURRENT.try_with(|connection| drop(connection.place.lock().take()));
 }
 
 /// Returns the address of the client of the current request. It is unknown at the Unix socket.
@@ -111,7 +104,7 @@ pub(crate) fn address() -> Option<SocketAddr> {
 
 /// Lets the server close the connection after this answer, if it is the connection of a newcomer.
 pub(crate) fn closing(mut response: Response) -> Response {
-    if CURRENT.try_with(|connection| connection.place().is_some()).unwrap_or(false) {
+    if CURRENT.try_with(|connection| connection.place.lock().is_some()).unwrap_or(false) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -149,7 +142,7 @@ mod tests {
         };
         first.serve(FIRST_MAX, serving).await;
         drop(second);
-        assert!(newcomers.counts().is_empty());
+        assert!(newcomers.0.lock().is_empty());
     }
 
     #[tokio::test]
@@ -157,6 +150,6 @@ mod tests {
         let newcomers = Newcomers::default();
         let (silent, _) = newcomers.add("192.0.2.1:1000".parse().unwrap());
         silent.serve(Duration::from_millis(1), std::future::pending()).await;
-        assert!(newcomers.counts().is_empty());
+        assert!(newcomers.0.lock().is_empty());
     }
 }

@@ -10,9 +10,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use protocol::state::TokenHash;
 
 /// The tokens that a node has refused lately.
@@ -44,7 +44,7 @@ pub(crate) enum Known {
 impl Refusals {
     /// Returns the answer to a token that a client from this network sends.
     pub(crate) fn look_up(&self, token: &TokenHash, from: Option<IpAddr>, now: Instant) -> Known {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         if recent.tokens.get(token).is_some_and(|until| now < *until) {
             return Known::Invalid;
         }
@@ -56,7 +56,7 @@ impl Refusals {
 
     /// Remembers that the cluster does not know a token.
     pub(crate) fn add(&self, token: TokenHash, from: Option<IpAddr>, now: Instant) {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         if recent.tokens.len() >= TOKENS_MAX {
             recent.tokens.clear();
         }
@@ -142,7 +142,7 @@ mod tests {
         for number in 0..2 * TOKENS_MAX {
             refusals.add(token(number), network(number % 200), now);
         }
-        let recent = refusals.0.lock().unwrap();
+        let recent = refusals.0.lock();
         assert!(recent.tokens.len() <= TOKENS_MAX && recent.counts.len() <= REFUSALS_MAX);
     }
 }

@@ -4,12 +4,12 @@
 //! that its clients have noticed.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::cluster::status;
 use api::types::{Masters, PastMaster, Schema, millis};
 use axum::http::HeaderMap;
+use parking_lot::Mutex;
 use protocol::access::NodeRequest;
 use protocol::{Epoch, NodeId};
 
@@ -50,7 +50,7 @@ async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Masters>
         began_ago_ms: ago(term.begin),
         ended_ago_ms: term.has_ended.then(|| ago(term.seen)),
     };
-    let masters = state.masters.terms().iter().map(past).collect();
+    let masters = state.masters.terms.lock().iter().map(past).collect();
     Ok(Masters { schema: Schema, masters, watched_ms: ago(state.masters.begin) })
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn watch(state: HttpState) {
     loop {
         let status = state.node.status().await;
         if let Some(status) = &status {
-            state.revision_times.lock().unwrap_or_else(PoisonError::into_inner).note(Instant::now(), status.revision);
+            state.revision_times.lock().note(Instant::now(), status.revision);
         }
         let master =
             status.filter(|status| status.master_fresh).and_then(|status| Some((status.leader?, status.epoch)));
@@ -80,19 +80,19 @@ impl Default for Record {
 impl Record {
     /// Returns the time for which this node has seen the present master at work. Zero if it knows none.
     pub(crate) fn steady_for(&self) -> Duration {
-        self.terms().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
+        self.terms.lock().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
     }
 
     /// Returns the number of masters that have followed an earlier one within this time.
     pub(crate) fn changes(&self, now: Instant, within: Duration) -> usize {
-        let terms = self.terms();
+        let terms = self.terms.lock();
         let pairs = terms.iter().zip(terms.iter().skip(1));
         pairs.filter(|(old, new)| old.epoch != new.epoch && now.duration_since(new.begin) <= within).count()
     }
 
     /// Records the master that works now, if there is one.
     pub(crate) fn note(&self, now: Instant, master: Option<(NodeId, Epoch)>) {
-        let mut terms = self.terms();
+        let mut terms = self.terms.lock();
         if let Some(last) = terms.back_mut().filter(|last| !last.has_ended) {
             if master == Some((last.master, last.epoch)) {
                 last.seen = now;
@@ -106,10 +106,6 @@ impl Record {
             }
             terms.push_back(Term { master, epoch, begin: now, seen: now, has_ended: false });
         }
-    }
-
-    fn terms(&self) -> MutexGuard<'_, VecDeque<Term>> {
-        self.terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -132,7 +128,7 @@ mod tests {
             record.note(at(seconds), master);
         }
         let times = |term: &Term| (term.begin, term.seen, term.has_ended);
-        let terms: Vec<_> = record.terms().iter().map(times).collect();
+        let terms: Vec<_> = record.terms.lock().iter().map(times).collect();
         assert_eq!(terms, [(at(0), at(5), true), (at(8), at(8), false)]);
 
         // The same master after a gap is no change.
@@ -147,7 +143,7 @@ mod tests {
         for epoch in 0..=TERMS_MAX as u64 {
             record.note(record.begin, Some((NodeId(1), Epoch(epoch))));
         }
-        let terms = record.terms();
+        let terms = record.terms.lock();
         assert_eq!((terms.len(), terms[0].epoch), (TERMS_MAX, Epoch(1)));
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::iter;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -25,6 +25,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use futures_util::future::{self, BoxFuture};
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 use protocol::sorting::CollectTree as _;
 use protocol::state::{RightId, RightView, TokenHash};
 use protocol::{Fence, Revision};
@@ -123,7 +124,7 @@ impl Readers {
 
     /// Returns the reader of a right. Starts it if there is none.
     fn reader(&self, watched: Watched, client: Client) -> UnboundedSender<NewStream> {
-        let mut readers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readers = self.0.lock();
         if let Some(reader) = readers.get(&watched).and_then(WeakUnboundedSender::upgrade) {
             return reader;
         }

@@ -9,7 +9,6 @@
 //! * One answer or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a right has more
 //!   holders, its stream ends with a problem.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
@@ -192,7 +191,7 @@ async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: Right
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
     let said = state.answer(client.read_if_known(Question::Waiters(right))).await?;
     let claims: Vec<(ClaimId, SessionId)> = said.unwrap_or_default();
-    let times = state.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
+    let times = state.revision_times.lock();
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
         claim: claim.to_string(),
         session: session.to_string(),

@@ -4,12 +4,12 @@
 //! the whole cluster, also without a quorum, and nothing is written to the log for it.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use api::cluster::history;
 use api::types::{Activity, ActivitySample, Schema, millis};
 use axum::http::HeaderMap;
+use parking_lot::Mutex;
 use protocol::access::NodeRequest;
 use protocol::effects::Part;
 use protocol::state::{self, Query, Summary};
@@ -82,7 +82,7 @@ fn is_worker(status: &protocol::replica::Status) -> bool {
 
 impl History {
     fn note(&self, reading: Reading) {
-        let mut readings = self.readings();
+        let mut readings = self.0.lock();
         readings.retain(|old| reading.at.duration_since(old.at) <= KEPT);
         // A node that gets the log has older totals than the voters that it has asked before.
         if readings.back().is_none_or(|last| last.totals.revision <= reading.totals.revision) {
@@ -92,12 +92,8 @@ impl History {
 
     fn samples(&self, now: Instant, present: Option<Summary>) -> Vec<ActivitySample> {
         let present = present.map(|totals| Reading { at: now, totals });
-        let readings: Vec<Reading> = self.readings().iter().cloned().chain(present).collect();
+        let readings: Vec<Reading> = self.0.lock().iter().cloned().chain(present).collect();
         readings.windows(2).map(|pair| pair[1].since(&pair[0], now)).filter(|sample| sample.length_ms > 0).collect()
-    }
-
-    fn readings(&self) -> MutexGuard<'_, VecDeque<Reading>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,11 +4,11 @@
 //! third of the processor time with which a node starts.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 
 use super::exposition::Page;
 
@@ -62,7 +62,7 @@ impl Recorder {
         );
         let kind = |name: &str| if has_buckets(name) { "histogram" } else { "summary" };
         self.add(&mut page, &self.histograms, kind, |page, name, labels, observations| {
-            let tally = lock(&observations.0).clone();
+            let tally = observations.0.lock().clone();
             tally.add_to(page, name, labels);
         });
         page.finish()
@@ -77,7 +77,7 @@ impl Recorder {
         samples: fn(&mut Page, &str, &[(&str, &str)], &T),
     ) {
         // A copy, so that no actor waits for the page.
-        let (metrics, helps) = (lock(&family.0).clone(), lock(&self.helps));
+        let (metrics, helps) = (family.0.lock().clone(), self.helps.lock());
         let mut described = None;
         // The samples of a name must follow each other.
         for (key, metric) in BTreeMap::from_iter(&metrics) {
@@ -91,7 +91,7 @@ impl Recorder {
     }
 
     fn describe(&self, name: KeyName, help: SharedString) {
-        lock(&self.helps).insert(name, help);
+        self.helps.lock().insert(name, help);
     }
 }
 
@@ -123,14 +123,14 @@ impl metrics::Recorder for Recorder {
 
 impl<T: Default> Family<T> {
     fn find_or_add(&self, key: &Key) -> Arc<T> {
-        let mut metrics = lock(&self.0);
+        let mut metrics = self.0.lock();
         metrics.get(key).cloned().unwrap_or_else(|| metrics.entry(key.clone()).or_default().clone())
     }
 }
 
 impl HistogramFn for Observations {
     fn record(&self, value: f64) {
-        let mut tally = lock(&self.0);
+        let mut tally = self.0.lock();
         tally.buckets.iter_mut().zip(SECONDS).for_each(|(count, end)| *count += u64::from(value <= end));
         if tally.recent.len() == RECENT_MAX {
             tally.recent.pop_front();

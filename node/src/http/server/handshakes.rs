@@ -8,12 +8,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::problem;
 use api::problem::ONLY_HTTPS;
+use parking_lot::Mutex;
 use security::{HttpsServer, HttpsStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -46,7 +47,7 @@ impl Handshakes {
     /// Registers a handshake, and ends the oldest one if there are too many. Returns the signal that ends this one.
     fn begin(&self) -> Arc<Notify> {
         let end = Arc::new(Notify::new());
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = self.pending.lock();
         pending.retain(|end| end.strong_count() > 0);
         if pending.len() >= self.max
             && let Some(oldest) = pending.pop_front().and_then(|end| end.upgrade())

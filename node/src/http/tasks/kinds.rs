@@ -9,10 +9,10 @@
 //! * If the check cannot be done, the task is accepted. The check is only a help for users.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
+use parking_lot::Mutex;
 use protocol::state::{Query, WorkerView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -28,7 +28,7 @@ impl Known {
     /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
         // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
-        if node.identity().kinds.contains(kind) || self.lock().contains(kind) || !admission::covers(kind) {
+        if node.identity().kinds.contains(kind) || self.0.lock().contains(kind) || !admission::covers(kind) {
             return Ok(());
         }
         Box::pin(self.look_up(node, kind)).await
@@ -51,7 +51,7 @@ impl Known {
         let shown: Vec<&str> =
             live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN).collect();
         let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if !is_known || known.len() > KNOWN_MAX {
             known.clear();
         }
@@ -68,10 +68,6 @@ impl Known {
             _ => diagnostic
                 .hint("start a node that has a handler for it, or wait for one, as `tenure submit --queue` does (`\"queue\": true`)"),
         })
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }
 

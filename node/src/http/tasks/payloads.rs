@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use protocol::TaskId;
 use protocol::state::Submitted;
 
@@ -20,7 +20,7 @@ impl Payloads {
         let mut hasher = DefaultHasher::new();
         payload.hash(&mut hasher);
         let hash = hasher.finish();
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if !submitted.fresh {
             return known.get(&submitted.task).is_some_and(|first| *first != hash);
         }

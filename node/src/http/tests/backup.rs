@@ -30,7 +30,7 @@ async fn a_backup_is_the_whole_state_or_no_backup() {
     let (file, error) = read(&fixture).await;
     assert_eq!(error, None);
     let backup = Backup::read(&file[..]).unwrap();
-    assert_eq!(backup.saved.state(), &fixture.toy.state.lock().unwrap().0);
+    assert_eq!(backup.saved.state(), &fixture.toy.state.lock().0);
     assert_eq!((backup.description.cluster.as_str(), backup.description.cluster_id), ("toy", ClusterId(7)));
 
     fixture.toy.chunks.store(2, Ordering::SeqCst);

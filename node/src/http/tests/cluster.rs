@@ -163,7 +163,7 @@ async fn a_stopping_server_ends_long_waits() {
     let id = fixture.echo().await;
     let waiting = fixture.cluster.clone();
     let waiting = tokio::spawn(async move { waiting.get::<Value>(format!("/v1/tasks/{id}?wait=60s")).await });
-    while !waiting.is_finished() && fixture.toy.state.lock().unwrap().2 == 0 {
+    while !waiting.is_finished() && fixture.toy.state.lock().2 == 0 {
         tokio::task::yield_now().await;
     }
     fixture.server.stop().await;
@@ -215,7 +215,7 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
 #[tokio::test]
 async fn a_verb_on_a_node_is_checked_before_it_is_recorded() {
     let fixture = fixture();
-    fixture.toy.state.lock().unwrap().0.found(&[NodeId(1), NodeId(2), NodeId(3)], 3);
+    fixture.toy.state.lock().0.found(&[NodeId(1), NodeId(2), NodeId(3)], 3);
     let post = |path: &str| fixture.cluster.send(Request::post(path.to_owned()).repeatable());
 
     let unknown = post("/v1/nodes/nobody/promote").await.unwrap_err();

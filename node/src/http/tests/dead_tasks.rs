@@ -114,7 +114,7 @@ async fn a_task_is_replayed_after_the_resubmission_that_it_needs() {
     fixture.post("/v1/tasks", json!({ "kind": "render", "after": ["t1"] })).await.unwrap();
     fixture.toy.finish(worker, TaskId(1), failure());
     fixture.toy.pass(Duration::ZERO);
-    let client = fixture.toy.state.lock().unwrap().1;
+    let client = fixture.toy.state.lock().1;
     for _ in 0..130 {
         fixture.toy.apply(&Command::Renew { sessions: vec![client, worker] });
         fixture.toy.pass(Duration::from_secs(30));

@@ -17,7 +17,7 @@ impl Toy {
             subject: subject.map(str::to_owned),
             predicate: "was lost".into(),
         };
-        self.events.lock().unwrap().push(event);
+        self.events.lock().push(event);
     }
 }
 

@@ -113,7 +113,7 @@ impl Toy {
     }
 
     fn apply(&self, command: &Command) -> Answer {
-        let mut guard = self.state.lock().unwrap();
+        let mut guard = self.state.lock();
         let time = ClusterTime(guard.0.time().0 + 1);
         guard.0.apply(time, command, &mut Vec::new())
     }
@@ -129,7 +129,7 @@ impl Toy {
 
     /// Lets cluster time pass, and removes what has expired by then.
     fn pass(&self, span: Duration) {
-        let mut guard = self.state.lock().unwrap();
+        let mut guard = self.state.lock();
         let time = guard.0.time() + span;
         guard.0.apply(time, &Command::Expire { before: time }, &mut Vec::new());
     }
@@ -144,7 +144,7 @@ impl Toy {
         let offer = Offer { label: "n2".into(), slots: 2, kinds: [kind.to_owned()].into(), ..Offer::default() };
         let (incarnation, ttl) = (Incarnation(1), Duration::from_secs(60));
         self.apply(&Command::Master(MasterCommand::OpenNode { node, incarnation, offer: offer.into(), ttl }));
-        let guard = self.state.lock().unwrap();
+        let guard = self.state.lock();
         let Answer::Nodes(nodes) = guard.0.query(&Query::Nodes) else { panic!("no nodes") };
         nodes.iter().find(|view| view.node == node).expect("it was opened").session
     }
@@ -163,10 +163,10 @@ impl Toy {
     /// Returns the payloads of all waiting tasks, as their workers get them. The tasks go on waiting.
     fn payloads(&self) -> Vec<bytes::Bytes> {
         let copy = Self::new();
-        copy.state.lock().unwrap().0 = self.state.lock().unwrap().0.clone();
+        copy.state.lock().0 = self.state.lock().0.clone();
         let session = copy.add_worker("tenure.echo");
         let mut changes = Vec::new();
-        let state = &mut copy.state.lock().unwrap().0;
+        let state = &mut copy.state.lock().0;
         for task in (1..).map(TaskId).take_while(|task| state.task_state(*task).is_some()).collect::<Vec<_>>() {
             let assign = MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session };
             state.apply(state.time(), &Command::Master(assign), &mut changes);
@@ -181,7 +181,7 @@ impl Toy {
     fn events_after(&self, query: &EventsAfter) -> EventPage {
         let is_visible =
             |event: &&ClusterEvent| event.subject.as_ref().is_none_or(|subject| subject.starts_with(&query.prefix));
-        let events = self.events.lock().unwrap();
+        let events = self.events.lock();
         let events =
             events.iter().filter(|event| event.id > query.after).filter(is_visible).cloned().collect::<Vec<_>>();
         let next = events.last().map_or(query.after, |last| last.id);
@@ -197,7 +197,7 @@ impl Toy {
             _ => None,
         };
         loop {
-            let answer = self.state.lock().unwrap().0.query(query);
+            let answer = self.state.lock().0.query(query);
             match &answer {
                 Answer::Shards(ShardAnswer::Set(set)) if Some(set.revision) == known => {}
                 Answer::Shards(ShardAnswer::Holding(Some(held))) if Some(held.revision) == known => {}
@@ -213,12 +213,12 @@ impl Toy {
     }
 
     fn archive_stats(&self) -> ArchiveStats {
-        let given = self.archive.lock().unwrap().clone();
-        given.unwrap_or_else(|| self.state.lock().unwrap().0.stats().archive)
+        let given = self.archive.lock().clone();
+        given.unwrap_or_else(|| self.state.lock().0.stats().archive)
     }
 
     fn fence(&self, task: TaskId) -> Fence {
-        match self.state.lock().unwrap().0.task_state(task) {
+        match self.state.lock().0.task_state(task) {
             Some(protocol::state::TaskState::Assigned { fence, .. }) => fence,
             other => panic!("{task} is not assigned: {other:?}"),
         }
@@ -248,7 +248,7 @@ impl Backend for Toy {
                         self.has_quorum.store(false, Ordering::SeqCst);
                     }
                     let (session, seq) = {
-                        let mut guard = self.state.lock().unwrap();
+                        let mut guard = self.state.lock();
                         guard.2 += 1;
                         (guard.1, Seq(guard.2))
                     };
@@ -257,7 +257,7 @@ impl Backend for Toy {
                 Work::Read(Query::Await(task), _) => {
                     let end = async {
                         loop {
-                            let answer = self.state.lock().unwrap().0.query(&Query::Task(task));
+                            let answer = self.state.lock().0.query(&Query::Task(task));
                             match &answer {
                                 Answer::Task(view) if !view.state.is_final() => tokio::task::yield_now().await,
                                 _ => return answer,
@@ -287,7 +287,7 @@ impl Backend for Toy {
                     tokio::time::timeout(timeout, self.awaited(&query)).await.map_err(|_| late)
                 }
                 Work::Read(query, _) if query.waits() => loop {
-                    let answer = self.state.lock().unwrap().0.query(&query);
+                    let answer = self.state.lock().0.query(&query);
                     match (&query, &answer) {
                         (_, Answer::Claim(ClaimState::Waiting)) => tokio::task::yield_now().await,
                         (Query::AwaitRight { after, .. }, Answer::Right(view)) if view.revision == *after => {
@@ -301,7 +301,7 @@ impl Backend for Toy {
                 },
                 // Nothing changes while a test reads the chunks.
                 Work::Read(Query::Freeze { number }, _) => {
-                    let guard = self.state.lock().unwrap();
+                    let guard = self.state.lock();
                     let state = &guard.0;
                     let meta = SnapMeta { last: GENESIS, time: state.time(), conf: ConfState::default() };
                     let (version, contents) = (state.version(), state.contents());
@@ -312,14 +312,14 @@ impl Backend for Toy {
                     if place as usize >= self.chunks.load(Ordering::SeqCst) {
                         return Err(Error::Busy);
                     }
-                    Ok(Answer::FrozenChunk(self.state.lock().unwrap().0.image().nth(place as usize)))
+                    Ok(Answer::FrozenChunk(self.state.lock().0.image().nth(place as usize)))
                 }
-                Work::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().unwrap().is_empty() => {
-                    Ok(Answer::Waits(self.waits.lock().unwrap().clone()))
+                Work::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().is_empty() => {
+                    Ok(Answer::Waits(self.waits.lock().clone()))
                 }
                 Work::Read(Query::Archive, _) => Ok(Answer::Archive(Box::new(self.archive_stats()))),
                 Work::HandOver { .. } => Ok(Answer::Ok),
-                Work::Read(query, _) => Ok(self.state.lock().unwrap().0.query(&query)),
+                Work::Read(query, _) => Ok(self.state.lock().0.query(&query)),
                 Work::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
                 Work::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
                 Work::Keep(_) => panic!("nobody keeps sessions here"),
@@ -339,7 +339,7 @@ impl Backend for Toy {
     }
 
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
-        std::future::ready(Some(self.state.lock().unwrap().0.version())).boxed()
+        std::future::ready(Some(self.state.lock().0.version())).boxed()
     }
 }
 
@@ -378,14 +378,14 @@ impl NodeAccess for ToyNode {
     }
 
     fn stats(&self) -> BoxFuture<'_, Option<Stats>> {
-        let mut state = self.toy.state.lock().unwrap().0.stats();
+        let mut state = self.toy.state.lock().0.stats();
         state.archive = self.toy.archive_stats();
         std::future::ready(Some(Stats { state, tasks: TaskTimes::default() })).boxed()
     }
 
     fn inspect(&self, inspection: Inspection) {
         if self.toy.holds_log.load(Ordering::SeqCst) {
-            inspection(&self.toy.state.lock().unwrap().0);
+            inspection(&self.toy.state.lock().0);
         }
     }
 

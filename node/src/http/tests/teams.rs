@@ -325,7 +325,7 @@ async fn fault_of(teams: &TwoTeams, may: May, request: &str) -> Result<(), Strin
 }
 
 async fn expect(teams: &TwoTeams, role: ClientRole, request: &str, is_allowed: bool) -> Result<(), String> {
-    let writes = || teams.fixture.toy.state.lock().unwrap().2;
+    let writes = || teams.fixture.toy.state.lock().2;
     let (objects, written) = (teams.objects_of_bravo(), writes());
     let answer = teams.send(role, request).await;
     let status = status(&answer);

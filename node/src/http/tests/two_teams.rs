@@ -79,7 +79,7 @@ impl TwoTeams {
             Query::Actors(ActorQuery::Actor(actor.clone())),
             Query::Actors(ActorQuery::DeadLetters { kind: actor.kind, after: MessageId(0), limit: 100 }),
         ];
-        let state = &self.fixture.toy.state.lock().unwrap().0;
+        let state = &self.fixture.toy.state.lock().0;
         let lasting = rights.iter().chain(&others).map(|query| match state.query(query) {
             Answer::Keys(page) => format!("{:?}", page.entries),
             Answer::Sessions(found) => {
@@ -117,7 +117,7 @@ impl Team {
         ] {
             team.make(fixture, ClientRole::Operator, request).await;
         }
-        let mut events = fixture.toy.events.lock().unwrap();
+        let mut events = fixture.toy.events.lock();
         let (id, subject) = (EventId { entry: 6 + events.len() as u64, place: 1, seen: 0 }, format!("{name}.paused"));
         let (name, predicate, time, age) = ("kind.paused".into(), "is paused".into(), ClusterTime(1), Duration::ZERO);
         events.push(ClusterEvent { id, name, time, age, node: None, subject: Some(subject), predicate });

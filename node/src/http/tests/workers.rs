@@ -68,7 +68,7 @@ impl Fixture {
 impl Toy {
     /// Returns the session of the only node.
     pub(super) fn session(&self) -> SessionId {
-        let Answer::Nodes(nodes) = self.state.lock().unwrap().0.query(&Query::Nodes) else { panic!("no nodes") };
+        let Answer::Nodes(nodes) = self.state.lock().0.query(&Query::Nodes) else { panic!("no nodes") };
         nodes[0].session
     }
 

@@ -86,7 +86,7 @@ impl HttpWorkers {
     }
 
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
         if worker.intake.open_poll() {
             self.offer(worker);
@@ -98,7 +98,7 @@ impl HttpWorkers {
     ///
     /// This happens only when the poll arrives, because `held` says nothing about attempts that are fetched later.
     fn begin_poll(&self, id: &str, poll: Poll<'_>) -> Result<u64, Diagnostic> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Table { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
         if worker.overlap.is_outdated(Instant::now(), poll.exposed()) {
@@ -127,7 +127,7 @@ impl HttpWorkers {
 
     /// Returns true if an attempt waits that this poll could get.
     pub(crate) fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
-        let table = self.lock();
+        let table = self.table.lock();
         let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
         Ok(table.attempts.of(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
     }
@@ -135,7 +135,7 @@ impl HttpWorkers {
     /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
     /// gets no attempts, because the worker may not read its answer.
     fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<Outside>>, Diagnostic> {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Table { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
         let exposed = poll.exposed();
@@ -169,7 +169,7 @@ impl HttpWorkers {
 
 impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
-        if let Some(worker) = self.workers.lock().workers.get_mut(self.id) {
+        if let Some(worker) = self.workers.table.lock().workers.get_mut(self.id) {
             worker.intake.close_poll(self.is_answered);
         }
     }

@@ -82,7 +82,7 @@ impl HttpWorkers {
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         self.check(&table, &offer, gets_session)?;
         if table.workers.get(&id).is_some_and(|known| known.address().is_none_or(|it| it.moves >= address.moves)) {
             return Err(Diagnostic::new(
@@ -140,14 +140,14 @@ impl HttpWorkers {
 
     /// Returns the defaults of a worker, if the cluster has not recorded them.
     pub(crate) fn undeclared(&self, id: &str) -> Option<(Address, KindDefaults)> {
-        let table = self.lock();
+        let table = self.table.lock();
         let stay = table.workers.get(id)?.stay.as_ref()?;
         (!stay.undeclared.is_empty()).then(|| (stay.address, stay.undeclared.clone()))
     }
 
     /// Notes that the cluster has recorded the defaults of this stay of a worker.
     pub(crate) fn note_declared(&self, id: &str, address: Address) {
-        if let Some(Worker { stay: Some(stay), .. }) = self.lock().workers.get_mut(id)
+        if let Some(Worker { stay: Some(stay), .. }) = self.table.lock().workers.get_mut(id)
             && stay.address == address
         {
             stay.undeclared.clear();
@@ -156,23 +156,23 @@ impl HttpWorkers {
 
     /// Notes that a worker lives. Returns its time to live.
     pub(crate) fn touch(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
-        self.note_life(&mut self.lock(), id, token).map(|sign| sign.ttl)
+        self.note_life(&mut self.table.lock(), id, token).map(|sign| sign.ttl)
     }
 
     /// Does the same, and waits until the answer may renew the lease of the worker.
     pub(crate) async fn renew(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
-        let sign = self.note_life(&mut self.lock(), id, token)?;
+        let sign = self.note_life(&mut self.table.lock(), id, token)?;
         sign.answered(id).await
     }
 
     /// Waits until the attempts that a worker has brought along have their handlers here.
     async fn await_brought(&self, id: &str) {
-        let Some(news) = self.lock().workers.get(id).map(|worker| Arc::clone(&worker.news)) else { return };
+        let Some(news) = self.table.lock().workers.get(id).map(|worker| Arc::clone(&worker.news)) else { return };
         loop {
             let mut news = pin!(news.notified());
             news.as_mut().enable();
             let is_missing = {
-                let Table { workers, attempts, .. } = &*self.lock();
+                let Table { workers, attempts, .. } = &*self.table.lock();
                 let mut brought =
                     workers.get(id).and_then(|it| it.stay.as_ref()).into_iter().flat_map(|it| &it.brought);
                 brought.any(|(fence, _)| attempts.get(*fence).is_none())
@@ -186,7 +186,7 @@ impl HttpWorkers {
 
     /// Handles news from the state machine.
     pub(crate) fn hear(&self, address: Address, news: News) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some((id, Worker { stay: Some(stay), .. })) = table.at(address) else { return };
         match news {
             News::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
@@ -268,7 +268,7 @@ impl HttpWorkers {
     /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
     async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<Renewals>) {
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
-        let left = || self.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
+        let left = || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
         let ended = async {
             if let Some(mut stay) = stay {
                 return drop(stay.wait_for(Result::is_err).await);

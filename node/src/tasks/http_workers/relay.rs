@@ -5,12 +5,13 @@
 //! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop, or
 //!   while its heartbeats list the attempt as `stopping`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::Delivery;
@@ -81,7 +82,7 @@ impl HttpWorkers {
 
     /// Returns true if the program has brought the attempt from another node.
     pub(crate) fn is_brought(&self, owner: Address, fence: Fence) -> bool {
-        let table = self.lock();
+        let table = self.table.lock();
         let stay = table.at(owner).and_then(|(_, worker)| worker.stay.as_ref());
         stay.is_some_and(|stay| stay.brought.contains_key(&fence))
     }
@@ -96,7 +97,7 @@ impl HttpWorkers {
     /// Adds an attempt until the returned value is dropped.
     fn add(&self, mut relayed: Relayed) -> Entry<'_> {
         let fence = relayed.attempt.cx.fence();
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let owner = relayed.owner.and_then(|owner| table.at(owner));
         if let Some((id, Worker { stay: Some(stay), .. })) = owner
             && let Some(&ran) = stay.brought.get(&fence)
@@ -119,7 +120,7 @@ impl HttpWorkers {
 
     /// Handles an attempt that its worker has not fetched in time.
     fn pass_on(&self, owner: Address, fence: Fence) {
-        let mut table = self.lock();
+        let mut table = self.table.lock();
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
         let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
         let is_ready = |other: &Worker| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
@@ -187,7 +188,7 @@ impl Relay {
         cx.cancelled().await;
         let lease = {
             // No poll takes a stopped attempt, but one may be about to finish.
-            let table = self.workers.lock();
+            let table = self.workers.table.lock();
             table.at(owner).filter(|(_, worker)| worker.has_heartbeats).map(|(_, worker)| worker.ttl)
         };
         if !self.pace.began.initialized() {
@@ -202,7 +203,7 @@ impl Relay {
 
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.workers.lock().attempts.remove(self.fence);
+        self.workers.table.lock().attempts.remove(self.fence);
     }
 }
 
@@ -211,7 +212,7 @@ impl Outside {
     /// before.
     pub(crate) fn log(&self, offset: Option<u64>, bytes: &[u8]) {
         // No code can panic while it holds this lock.
-        let mut known = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.output.lock();
         let offset = offset.unwrap_or(*known);
         let log = self.cx.reports().log();
         if self.is_brought && *known == 0 {

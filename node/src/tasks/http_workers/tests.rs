@@ -30,7 +30,8 @@ impl HttpWorkers {
 
     /// Returns the handler of an attempt for the first worker of its kind.
     pub(crate) fn handler_by_kind(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
-        let owner = self.lock().workers.values().find(|it| it.kinds.contains(&grant.kind)).and_then(Worker::address);
+        let owner =
+            self.table.lock().workers.values().find(|it| it.kinds.contains(&grant.kind)).and_then(Worker::address);
         self.handler(grant, owner).0
     }
 }
@@ -48,7 +49,7 @@ impl Fixture {
         let own = WorkerOffer { slots: 1, kinds: ["exec".to_owned()].into(), ..WorkerOffer::default() };
         let (workers, told) = (Arc::new(HttpWorkers::new(&own)), Arc::new(Mutex::new(Vec::new())));
         let heard = told.clone();
-        workers.connect(move |input| heard.lock().unwrap().push(input));
+        workers.connect(move |input| heard.lock().push(input));
         Self { workers, told, revoked: CancellationToken::new(), allocation: Allocation::default() }
     }
 
@@ -62,7 +63,7 @@ impl Fixture {
         let new = Registration { gets_session: true, ..self.share(&["resize"], 1, LONG) };
         let mut registered = pin!(self.workers.register(new));
         assert!(registered.as_mut().now_or_never().is_none());
-        let address = self.workers.lock().workers.values().find_map(Worker::address).unwrap();
+        let address = self.workers.table.lock().workers.values().find_map(Worker::address).unwrap();
         self.workers.hear(address, News::Renewed(u64::MAX));
         (registered.await.unwrap().0, address)
     }
@@ -120,7 +121,7 @@ impl Fixture {
     }
 
     fn lost(&self) -> Vec<Input> {
-        let told = self.told.lock().unwrap();
+        let told = self.told.lock();
         told.iter().filter(|input| matches!(input, Input::Lost { .. })).cloned().collect()
     }
 }
@@ -149,7 +150,7 @@ async fn a_worker_fetches_an_attempt_and_its_result_counts_once() {
     let fixture = Fixture::new();
     let id = fixture.register(&["resize"], 2, LONG).unwrap();
     let share = Share { kinds: ["resize".to_owned()].into(), slots: 2 };
-    assert_eq!(*fixture.told.lock().unwrap(), [Input::Shares(vec![share])]);
+    assert_eq!(*fixture.told.lock(), [Input::Shares(vec![share])]);
     let attempt = fixture.start(1, CancellationToken::new());
     assert_eq!(fixture.fetch(&id, &[]).await, [Fence(1)]);
     assert!(!fixture.workers.finish("another", Fence(1), Ok(Bytes::new())));
@@ -196,7 +197,7 @@ async fn a_poll_that_only_names_parents_lends_at_once_and_leaves_the_open_poll_v
     let _child = fixture.start(2, CancellationToken::new());
     let report = Poll { waiting: &held, parents: &held, ..Poll::default() };
     assert!(fixture.workers.fetch(&id, report, Duration::ZERO, allow).await.unwrap().is_empty());
-    assert!(fixture.told.lock().unwrap().contains(&Input::Lend { fence: Fence(1), loan: Loan::ToChildren }));
+    assert!(fixture.told.lock().contains(&Input::Lend { fence: Fence(1), loan: Loan::ToChildren }));
     assert_eq!(open.await, [Fence(2)]);
     assert_eq!(fixture.lost(), []);
 }
@@ -261,7 +262,7 @@ async fn the_attempts_of_a_silent_worker_are_handed_back_and_its_result_is_refus
             Input::Lost { fence, may_have_started: fence == fetched }
         })
     );
-    assert_eq!(fixture.told.lock().unwrap().last(), Some(&Input::Shares(Vec::new())));
+    assert_eq!(fixture.told.lock().last(), Some(&Input::Shares(Vec::new())));
     assert!(!fixture.workers.finish(&id, fetched, Ok(Bytes::new())));
     assert_eq!(fixture.workers.touch(&id, None).unwrap_err().code, Code::NotFound);
 }
@@ -319,7 +320,7 @@ async fn only_the_first_order_to_stop_prolongs_the_wait_for_it() {
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     let held = fixture.fetch(&id, &[]).await;
-    let pace = Arc::clone(&fixture.workers.lock().attempts.get(Fence(1)).unwrap().pace);
+    let pace = Arc::clone(&fixture.workers.table.lock().attempts.get(Fence(1)).unwrap().pace);
     cancel.cancel();
     for is_first in [true, false] {
         assert_eq!(fixture.workers.stopped(&id, &held, &[], LONG).await, held);
@@ -352,7 +353,7 @@ async fn a_recall_hands_back_only_the_attempts_that_were_not_fetched() {
     };
     let [_fetched, recalled, _later] = [1, 2, 4].map(start);
     assert_eq!(fetch(&[]).await, Fence(1));
-    assert!(fixture.told.lock().unwrap().contains(&Input::Outside(address, OutsideInput::AllowPrefetch)));
+    assert!(fixture.told.lock().contains(&Input::Outside(address, OutsideInput::AllowPrefetch)));
     fixture.workers.hear(address, News::Recall(Fence(3)));
     assert!(recalled.await.unwrap().is_err());
     assert!(start(3).await.unwrap().is_err(), "the recall has overtaken this handler");
@@ -381,7 +382,7 @@ async fn workers_with_a_kind_in_common_share_their_slots() {
         fixture.register(kinds, slots, LONG).unwrap();
     }
     let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
-    let last = fixture.told.lock().unwrap().last().cloned();
+    let last = fixture.told.lock().last().cloned();
     assert_eq!(last, Some(Input::Shares(vec![share(&["a", "b"], 5), share(&["c"], 2)])));
 }
 

@@ -1,9 +1,10 @@
 //! The warning about tasks that no node of a test cluster can run. Without it, their test hangs and shows no reason.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::state::KindView;
 use sdk::client::Client;
 
@@ -23,7 +24,7 @@ impl MissingKinds {
 
     /// Notes the kinds that one node has in addition.
     pub(super) fn add_handlers(&self, handlers: &Registry) {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).extend(handlers.by_kind().keys().cloned());
+        self.known.lock().extend(handlers.by_kind().keys().cloned());
     }
 
     /// Warns once of each such kind, until the future is dropped.
@@ -38,7 +39,7 @@ impl MissingKinds {
 
     pub(super) async fn find_new(&self, client: &Client) -> Vec<KindView> {
         let mut kinds = client.kinds(None, KINDS_MAX).await.unwrap_or_default();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         kinds.retain(|view| view.pending > 0 && known.insert(view.kind.clone()));
         kinds
     }

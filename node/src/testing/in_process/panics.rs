@@ -2,10 +2,10 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, Once, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 
 use harness::chaos::Timeline;
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 
 /// The panics of one cluster.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ impl Panics {
     }
 
     fn report(&self, report: String) {
-        if lock(&self.0.reported).insert(report.clone()) {
+        if self.0.reported.lock().insert(report.clone()) {
             self.0.timeline.note(&report);
         }
         if self.0.are_all_fatal {

@@ -5,12 +5,13 @@
 //!
 //! * A call is recorded once, when it has ended, even if its caller did not wait for the end.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::{Done, Executor, KeptSession, KnownMaster, WorkerLease};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use protocol::client::{Consistency, Work};
 use protocol::state::{Answer, OpenSession, Operation, Outcome, Query, StepAction};
 use protocol::version::Version;
@@ -85,7 +86,7 @@ impl Default for Recorder {
 impl Recorder {
     /// Returns all records so far.
     pub(super) fn so_far(&self) -> Seen {
-        self.lock().clone()
+        self.seen.lock().clone()
     }
 
     /// Returns the current time, in nanoseconds since the start of the cluster.
@@ -97,15 +98,11 @@ impl Recorder {
     pub(super) async fn follow(self: Arc<Self>, index: usize, mut masterships: watch::Receiver<KnownMaster>) {
         loop {
             let mastership = *masterships.borrow_and_update();
-            self.lock().views.push(View { index, at: self.now(), mastership });
+            self.seen.lock().views.push(View { index, at: self.now(), mastership });
             if masterships.changed().await.is_err() {
                 return;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -176,10 +173,10 @@ impl<B: Backend> Backend for Recorded<B> {
 impl Executor for Recorded<Handlers> {
     fn start(&self, run: Run, done: Done) {
         let (index, attempt, recorder) = (self.index, run.grant.attempt, self.recorder.clone());
-        recorder.lock().starts.push(Start { index, at: recorder.now(), run: run.clone() });
+        recorder.seen.lock().starts.push(Start { index, at: recorder.now(), run: run.clone() });
         Handlers::start(&self.inner, run, Slot::new(done.lender()), move |outcome| {
             let finish = Finish { index, at: recorder.now(), attempt, outcome: outcome.clone() };
-            recorder.lock().finishes.push(finish);
+            recorder.seen.lock().finishes.push(finish);
             done.finish(outcome);
         });
     }
@@ -214,7 +211,7 @@ impl Drop for Pending<'_> {
     fn drop(&mut self) {
         if let Some(call) = self.call.take() {
             let end = self.recorder.now();
-            self.recorder.lock().calls.push(Call { end, ..call });
+            self.recorder.seen.lock().calls.push(Call { end, ..call });
         }
     }
 }

@@ -1,10 +1,10 @@
 //! A testbed that is supervised also between the calls of its test, so that each exit is judged when it happens.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use harness::Testbed;
-use sdk::mutex::lock;
+use parking_lot::Mutex;
 
 /// The testbed of a cluster. It is missing while an operation has it, which then supervises it.
 pub(super) struct Supervised(Arc<Mutex<Option<Testbed>>>);
@@ -24,7 +24,7 @@ impl Supervised {
 
     /// Runs an operation that does not wait.
     pub(super) fn with<T>(&self, operation: impl FnOnce(&mut Testbed) -> T) -> T {
-        operation(lock(&self.0).as_mut().expect(RETURNED))
+        operation(self.0.lock().as_mut().expect(RETURNED))
     }
 
     pub(super) fn borrow(&mut self) -> Borrowed<'_> {
@@ -32,11 +32,11 @@ impl Supervised {
     }
 
     pub(super) fn take(&self) -> Option<Testbed> {
-        lock(&self.0).take()
+        self.0.lock().take()
     }
 
     pub(super) fn put_back(&self, testbed: Testbed) {
-        *lock(&self.0) = Some(testbed);
+        *self.0.lock() = Some(testbed);
     }
 }
 
@@ -54,7 +54,7 @@ impl Drop for Borrowed<'_> {
 
 async fn supervise(testbed: Weak<Mutex<Option<Testbed>>>) {
     while let Some(shared) = testbed.upgrade() {
-        lock(&shared).iter_mut().for_each(Testbed::supervise_unattended);
+        shared.lock().iter_mut().for_each(Testbed::supervise_unattended);
         drop(shared);
         tokio::time::sleep(INTERVAL).await;
     }

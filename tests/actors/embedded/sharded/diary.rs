@@ -1,9 +1,10 @@
 //! A sharded actor that writes down what happens to each key.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort};
 use ractor_cluster::RactorClusterMessage;
 use tenure::actor::ActorCx;
@@ -95,15 +96,15 @@ impl Actor for Diary {
                 reply.send(diaries(cx.client()).call(key, Request::Fence).await?)?;
             }
             Request::Read(reply) => reply.send(cx.client().kv().get(cx.key()).await?.ok_or("no key")?.value.into())?,
-            Request::Park(reply) => self.parked.lock().unwrap().push(reply),
+            Request::Park(reply) => self.parked.lock().push(reply),
             Request::Adopt(reply) => {
                 let (child, _) = Actor::spawn_linked(None, Child, (), myself.get_cell()).await?;
-                *self.child.lock().unwrap() = Some(child.get_cell());
+                *self.child.lock() = Some(child.get_cell());
                 reply.send(true)?;
             }
             Request::Abandon(_reply) => {
                 let (child, _) = Actor::spawn_linked(None, Child, (), myself.get_cell()).await?;
-                *self.child.lock().unwrap() = Some(child.get_cell());
+                *self.child.lock() = Some(child.get_cell());
                 child.cast(())?;
                 child.drain()?;
                 return Err("on purpose".into());
@@ -140,7 +141,7 @@ impl Actor for Child {
 
 impl Diary {
     pub(super) fn of(&self, key: &str) -> Vec<Entry> {
-        self.entries.lock().unwrap().get(key).cloned().unwrap_or_default()
+        self.entries.lock().get(key).cloned().unwrap_or_default()
     }
 
     pub(super) fn notes(&self, key: &str) -> Vec<u32> {
@@ -164,6 +165,6 @@ impl Diary {
     }
 
     fn write(&self, cx: &ActorCx, entry: Entry) {
-        self.entries.lock().unwrap().entry(cx.key().to_owned()).or_default().push(entry);
+        self.entries.lock().entry(cx.key().to_owned()).or_default().push(entry);
     }
 }

@@ -155,7 +155,7 @@ fn without_a_quorum_an_actor_ends_and_its_messages_wait() {
         let client = cluster.client(0);
         let (diaries, impatient) = (diaries(&client), client.timeout(Duration::from_secs(1)).sharded("diary").unwrap());
         diaries.call("ada", Request::Adopt).await.unwrap();
-        let child = diary.child.lock().unwrap().take().unwrap();
+        let child = diary.child.lock().take().unwrap();
         cluster.partition([&[0], &[1], &[2]]);
         child.wait(None).await.unwrap();
         assert!(!diary.of("ada").contains(&Entry::Stop));

@@ -159,10 +159,10 @@ fn a_kind_outlives_the_runtime_that_first_used_it() {
 fn the_port_of_a_call_closes_when_its_caller_has_given_up() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let impatient = cluster.client(0).timeout(Duration::from_millis(300)).sharded::<Request>("diary").unwrap();
-        while diary.parked.lock().unwrap().is_empty() {
+        while diary.parked.lock().is_empty() {
             impatient.call("ada", Request::Park).await.unwrap_err();
         }
-        until(async || diary.parked.lock().unwrap()[0].is_closed()).await;
+        until(async || diary.parked.lock()[0].is_closed()).await;
     });
 }
 
@@ -171,12 +171,12 @@ fn a_linked_child_stops_with_its_actor() {
     on_one_and_three_nodes("diary".into(), async |cluster, diary| {
         let diaries = diaries(&cluster.client(0));
         diaries.call("ada", Request::Adopt).await.unwrap();
-        let child = diary.child.lock().unwrap().take().unwrap();
+        let child = diary.child.lock().take().unwrap();
         diaries.send("ada", Request::Drain).await.unwrap();
         child.wait(None).await.unwrap();
 
         diaries.call("ada", Request::Abandon).await.unwrap_err();
-        let draining = diary.child.lock().unwrap().take().unwrap();
+        let draining = diary.child.lock().take().unwrap();
         draining.wait(None).await.unwrap();
     });
 }

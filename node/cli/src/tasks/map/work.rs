@@ -1,13 +1,14 @@
 //! The tasks of a run: records one task per line, and waits for room if the cluster is full.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
 use api::types::{NewTask, NewTasks};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -186,7 +187,7 @@ impl Open {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.0.lock().expect("nothing panics while it is held")
+        self.0.lock()
     }
 }
 

@@ -18,7 +18,7 @@ mod returned;
 
 use std::cell::RefCell;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
@@ -29,6 +29,7 @@ use api::tasks::outputs::{OutputQuery, PIECE_MAX, RETURNED, STDERR, STDOUT};
 use bytes::Bytes;
 pub(crate) use command_output::CommandOutput;
 pub(crate) use copied::Copied;
+use parking_lot::Mutex;
 pub(crate) use results_folder::ResultsFolder;
 use sdk::handler::outputs::{OutputFile, Stream};
 

@@ -9,13 +9,13 @@
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use api::diagnostic::{Code, Diagnostic};
+use parking_lot::Mutex;
 use sdk::handler::outputs::Stream;
 use sdk::handler::tarball::Staging;
-use sdk::mutex::lock;
 use tokio::task::spawn_blocking;
 
 use super::destination::{Destination, Origin};
@@ -38,7 +38,7 @@ struct Stoppable<'a>(File, &'a AtomicBool);
 impl Outputs {
     /// Lets later runs for a job know which files this one has written. `job` tells the job from all others.
     pub(crate) fn keep_receipts(&self, job: String) {
-        lock(&self.destination).keep_receipts(job);
+        self.destination.lock().keep_receipts(job);
     }
 
     /// Writes the files that a command has returned into the current directory. Of two commands that return the same
@@ -51,7 +51,7 @@ impl Outputs {
         };
         let origin = Origin { line, archive: format!("{}/{:.16}", it.task, file.sha256) };
         let (destination, asked) = (self.destination.clone(), origin.clone());
-        if spawn_blocking(move || lock(&destination).has(&asked)).await.unwrap_or(false) {
+        if spawn_blocking(move || destination.lock().has(&asked)).await.unwrap_or(false) {
             return Ok(());
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
@@ -66,11 +66,11 @@ impl Outputs {
 
 impl Unpacking {
     fn run(&self, mut archive: File, origin: &Origin, destination: &Mutex<Destination>) -> io::Result<()> {
-        let _staging = lock(&self.is_staging);
+        let _staging = self.is_staging.lock();
         check_running(&self.is_stopped)?;
         archive.rewind()?;
         let staging = Staging::fill(Stoppable(archive, &self.is_stopped), Path::new(ROOT))?;
-        lock(destination).commit(&staging, origin)?;
+        destination.lock().commit(&staging, origin)?;
         staging.sync_names();
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Unpacking {
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.is_stopped.store(true, Ordering::Relaxed);
-        drop(lock(&self.0.is_staging));
+        drop(self.0.is_staging.lock());
     }
 }
 

@@ -1,10 +1,11 @@
 //! The attempts that `tenure worker exec` has.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::types::{AttemptProgress, HeldAttempt, PolledTask, TaskProgress, millis};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -48,7 +49,7 @@ pub(super) enum Added {
 
 impl Running {
     pub(super) fn add(&self, task: &PolledTask, survives: Duration) -> Added {
-        let (fence, mut attempts) = (task.fence, self.lock());
+        let (fence, mut attempts) = (task.fence, self.attempts.lock());
         if attempts.running.contains_key(&fence) {
             return Added::Runs;
         }
@@ -71,7 +72,7 @@ impl Running {
     }
 
     pub(super) fn end(&self, fence: u64) {
-        let mut attempts = self.lock();
+        let mut attempts = self.attempts.lock();
         attempts.running.remove(&fence);
         attempts.ended.push_front(fence);
         attempts.ended.truncate(ENDED_MAX);
@@ -79,31 +80,31 @@ impl Running {
 
     /// Notes that the program of an attempt has ended, and only its result is left.
     pub(super) fn note_exit(&self, fence: u64) {
-        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+        if let Some(attempt) = self.attempts.lock().running.get_mut(&fence) {
             (attempt.since, attempt.has_resources) = (None, false);
         }
     }
 
     /// Returns true if a program has resources.
     pub(super) fn has_resources(&self) -> bool {
-        self.lock().running.values().any(|one| one.has_resources)
+        self.attempts.lock().running.values().any(|one| one.has_resources)
     }
 
     /// Returns true if the program of an attempt before this fence still has one of these GPUs.
     pub(super) fn is_any_taken(&self, gpu_ids: &[String], fence: u64) -> bool {
-        let attempts = self.lock();
+        let attempts = self.attempts.lock();
         let holders = || attempts.running.range(..fence).filter(|(_, one)| one.since.is_some());
         gpu_ids.iter().any(|id| holders().any(|(_, one)| one.gpu_ids.contains(id)))
     }
 
     pub(super) fn set_progress(&self, fence: u64, progress: Option<TaskProgress>) {
-        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+        if let Some(attempt) = self.attempts.lock().running.get_mut(&fence) {
             attempt.progress = progress;
         }
     }
 
     pub(super) fn set_waiting(&self, fence: u64, is_waiting: bool) {
-        if let Some(attempt) = self.lock().running.get_mut(&fence) {
+        if let Some(attempt) = self.attempts.lock().running.get_mut(&fence) {
             attempt.is_waiting = is_waiting;
         }
         if is_waiting {
@@ -113,7 +114,7 @@ impl Running {
 
     /// Returns the attempts that wait for other tasks.
     pub(super) fn waiting(&self) -> Vec<u64> {
-        self.lock().running.iter().filter(|(_, one)| one.is_waiting).map(|(&fence, _)| fence).collect()
+        self.attempts.lock().running.iter().filter(|(_, one)| one.is_waiting).map(|(&fence, _)| fence).collect()
     }
 
     /// Waits until an attempt lends its slot.
@@ -122,18 +123,18 @@ impl Running {
     }
 
     pub(super) fn progress(&self) -> Vec<AttemptProgress> {
-        let attempts = self.lock();
+        let attempts = self.attempts.lock();
         let all = attempts.running.iter().filter_map(|(&fence, attempt)| Some((fence, attempt.progress.clone()?)));
         all.map(|(fence, progress)| AttemptProgress::new(fence, progress)).collect()
     }
 
     pub(super) fn fences(&self) -> Vec<u64> {
-        self.lock().running.keys().copied().collect()
+        self.attempts.lock().running.keys().copied().collect()
     }
 
     /// Returns the attempts that a move names, and the highest fence that there ever was.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
-        let attempts = self.lock();
+        let attempts = self.attempts.lock();
         let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt {
             fence,
             ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
@@ -146,18 +147,24 @@ impl Running {
 
     /// Returns the attempts that were not told to stop.
     pub(super) fn unstopped(&self) -> Vec<u64> {
-        self.lock().running.iter().filter(|(_, one)| !one.stop.is_cancelled()).map(|(&fence, _)| fence).collect()
+        self.attempts
+            .lock()
+            .running
+            .iter()
+            .filter(|(_, one)| !one.stop.is_cancelled())
+            .map(|(&fence, _)| fence)
+            .collect()
     }
 
     pub(super) fn stop(&self, fences: &[u64]) {
-        let attempts = self.lock();
+        let attempts = self.attempts.lock();
         fences.iter().filter_map(|fence| attempts.running.get(fence)).for_each(|attempt| attempt.stop.cancel());
     }
 
     /// Stops the attempts that do not survive an outage of this length. Returns true if there were any.
     pub(super) fn give_up(&self, outage: Duration) -> bool {
         let mut has_stopped = false;
-        for attempt in self.lock().running.values_mut() {
+        for attempt in self.attempts.lock().running.values_mut() {
             if attempt.survives.take_if(|survives| *survives <= outage).is_some() {
                 attempt.stop.cancel();
                 has_stopped = true;
@@ -168,15 +175,11 @@ impl Running {
 
     /// Returns the length of an outage at which the next attempt is given up, if one is left.
     pub(super) fn shortest_survival(&self) -> Option<Duration> {
-        self.lock().running.values().filter_map(|attempt| attempt.survives).min()
+        self.attempts.lock().running.values().filter_map(|attempt| attempt.survives).min()
     }
 
     pub(super) fn stop_all(&self) {
-        self.lock().running.values().for_each(|attempt| attempt.stop.cancel());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Attempts> {
-        self.attempts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attempts.lock().running.values().for_each(|attempt| attempt.stop.cancel());
     }
 }
 

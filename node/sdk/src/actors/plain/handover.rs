@@ -9,10 +9,10 @@
 //! * Otherwise the actor has ended between the markers. A timer may have slipped in before our message, so the outcome
 //!   is unknown.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use protocol::sharding::Outcome;
 use ractor::{ActorCell, ActorStatus, Message};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -83,16 +83,16 @@ impl Handover {
 
     /// Returns true if the actor may have seen the message.
     pub(in crate::actors) fn is_taken(&self) -> bool {
-        self.lock().is_taken
+        self.0.lock().is_taken
     }
 
     pub(in crate::actors) fn outcome(&self) -> Option<Outcome> {
-        self.lock().outcome.clone()
+        self.0.lock().outcome.clone()
     }
 
     /// Is ready when the outcome is known. Only one task may wait for that.
     pub(in crate::actors) fn poll_outcome(&self, cx: &mut Context<'_>, actor: &ActorCell) -> Poll<()> {
-        let progress = &mut *self.lock();
+        let progress = &mut *self.0.lock();
         if let Position::Queued(marker) = &mut progress.after
             && marker.poll_unpin(cx).is_ready()
         {
@@ -114,13 +114,13 @@ impl Handover {
 
     /// Notes that a handler begins.
     pub(super) fn on_handler(&self) {
-        let progress = &mut *self.lock();
+        let progress = &mut *self.0.lock();
         progress.is_taken |= progress.outcome.is_none() && progress.before.is_dropped();
     }
 
     /// Notes that the actor takes no more messages. `has_mailbox` is false if ractor may have dropped the mailbox.
     pub(super) fn on_end(&self, has_mailbox: bool) {
-        let progress = &mut *self.lock();
+        let progress = &mut *self.0.lock();
         let outcome = match progress.is_taken {
             true if has_mailbox && progress.after.is_dropped() => Outcome::Handled,
             true => Outcome::Interrupted,
@@ -128,10 +128,6 @@ impl Handover {
         };
         progress.outcome.get_or_insert(outcome);
         progress.observer.take().into_iter().for_each(Waker::wake);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

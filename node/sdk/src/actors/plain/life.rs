@@ -1,9 +1,10 @@
 //! The facts about one instance of an actor that its callbacks and its node share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::sharding::Outcome;
 use protocol::state::ActorFailure;
 use ractor::ActorCell;
@@ -73,19 +74,19 @@ impl Life {
         mark: Mark,
         send: impl FnOnce() -> bool,
     ) -> Arc<Handover> {
-        let mut intake = self.intake();
+        let mut intake = self.intake.lock();
         let new =
             if intake.is_closed { Handover::finished(Outcome::NotTaken) } else { Handover::begin(actor, mark, send) };
         intake.handover.insert(Arc::new(new)).clone()
     }
 
     pub(super) fn on_handler(&self) {
-        self.intake().handover.iter().for_each(|handover| handover.on_handler());
+        self.intake.lock().handover.iter().for_each(|handover| handover.on_handler());
     }
 
     /// Notes that the instance takes no more messages. `has_mailbox` is false if ractor may have dropped the mailbox.
     pub(in crate::actors) fn close(&self, has_mailbox: bool) {
-        let mut intake = self.intake();
+        let mut intake = self.intake.lock();
         intake.is_closed = true;
         intake.handover.take().into_iter().for_each(|handover| handover.on_end(has_mailbox));
     }
@@ -104,9 +105,5 @@ impl Life {
                 None => "the actor has dropped the call".into(),
             })),
         }
-    }
-
-    fn intake(&self) -> MutexGuard<'_, Intake> {
-        self.intake.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::sharding::{Failure, MESSAGE_MAX};
 use protocol::state::bounds::MAX_KEY;
 use ractor::{ActorRef, Message, RpcReplyPort};
@@ -75,7 +76,7 @@ impl Client {
     }
 
     fn sharded_kind(&self, spec: &Sharded) -> Result<Arc<Kind>, Error> {
-        let mut kinds = self.sharded_kinds().lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = self.sharded_kinds().lock();
         let name = (spec.name.to_string(), spec.settings.version);
         if let Some(kind) = kinds.get(&name) {
             return Ok(kind.clone());

@@ -28,7 +28,6 @@ use crate::actors::plain::ActorCx;
 use crate::actors::plain::guarded::Make;
 use crate::client::ClientInternals as _;
 use crate::error::Error;
-use crate::mutex::lock;
 
 /// Returns a kind of sharded actor, as a node hosts it.
 pub fn hosted<A: Actor>(kind: Sharded, make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static) -> Hosted {
@@ -71,7 +70,7 @@ impl Driver {
     async fn run(mut self, mut deliveries: Deliveries, settings: HostSettings) -> Result<(), Error> {
         let signals = self.member.signals.clone();
         let mut quiescing = Quiescing::new(self.port.node(), signals.quiescing.subscribe());
-        *lock(&signals.quiescing_max) = settings.stop_timeout;
+        *signals.quiescing_max.lock() = settings.stop_timeout;
         let no_quorum = self.member.signals.no_quorum.clone();
         let mut holding = self.next_holding(Revision(0));
         let (mut timer, mut deadline) = (Box::pin(tokio::time::sleep(Duration::ZERO)), None);

@@ -6,13 +6,14 @@
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::Throttle;
 use actors::router::{Deliveries, Delivery, Port};
 use bytes::Bytes;
 use metrics::{Counter, Gauge};
+use parking_lot::Mutex;
 use protocol::Nanos;
 use protocol::sharding::{CAST_TIMEOUT, Failure, Frame, Placement, Sender, SenderInput, SenderOrder, Submission};
 use protocol::state::{ActorFailure, SetId};
@@ -93,7 +94,7 @@ impl Outgoing {
     }
 
     pub(super) fn has_room(&self, key: &str, depth: u8) -> bool {
-        self.lock().sender.has_room(key, depth)
+        self.state.lock().sender.has_room(key, depth)
     }
 
     /// Waits until the buffers can take a message for this key.
@@ -113,7 +114,7 @@ impl Outgoing {
 
     /// Waits in the same way, but only for the messages that are buffered at this moment.
     pub(super) async fn flush_present(&self) {
-        self.lock().sender.mark();
+        self.state.lock().sender.mark();
         self.until(|sender| !sender.has_marked_messages() || sender.has_no_host()).await;
     }
 
@@ -124,7 +125,7 @@ impl Outgoing {
 
     /// Logs a warning if messages are left.
     pub(super) fn warn_of_rest(&self) {
-        let (kind, count) = (&*self.set.name, self.lock().sender.messages());
+        let (kind, count) = (&*self.set.name, self.state.lock().sender.messages());
         if count > 0 {
             tracing::warn!(kind, count, "this node stops with messages that sharded actors may not have handled");
         }
@@ -138,7 +139,7 @@ impl Outgoing {
         call: Option<(Caller, u8)>,
         timeout: Duration,
     ) -> Result<(), Error> {
-        let (mut state, mut orders) = (self.lock(), Vec::new());
+        let (mut state, mut orders) = (self.state.lock(), Vec::new());
         if state.has_ended {
             return Err(Error::Invalid("the node of this client has stopped".into()));
         }
@@ -167,7 +168,7 @@ impl Outgoing {
 
     /// Counts a message whose sender cannot be told of its failure. The log names each key at most once per second.
     pub(super) fn note_dropped(&self, key: &str, why: &Error) {
-        self.count_dropped(&mut self.lock(), key, why);
+        self.count_dropped(&mut self.state.lock(), key, why);
     }
 
     fn count_dropped(&self, state: &mut State, key: &str, why: &Error) {
@@ -191,12 +192,12 @@ impl Outgoing {
     }
 
     pub(super) fn dropped(&self) -> u64 {
-        self.lock().dropped
+        self.state.lock().dropped
     }
 
     /// Returns the error for a caller whose message has failed after this time.
     pub(super) fn error(&self, key: &str, failure: Failure, waited: Duration) -> Error {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let error = self.explain(&state, key, failure, waited);
         // These variants have no field for the key.
         let is_anonymous = matches!(error, Error::ActorUnavailable { .. } | Error::NoReply { .. });
@@ -231,7 +232,7 @@ impl Outgoing {
 
     async fn until(&self, is_met: impl Fn(&Sender) -> bool) {
         let is_over = || {
-            let state = self.lock();
+            let state = self.state.lock();
             state.has_ended || is_met(&state.sender)
         };
         while !is_over() {
@@ -269,13 +270,13 @@ impl Outgoing {
     }
 
     fn place(&self, placement: Result<Placement, Error>) {
-        self.lock().refusal = placement.as_ref().err().cloned();
+        self.state.lock().refusal = placement.as_ref().err().cloned();
         self.step([placement.map_or(SenderInput::Refused, SenderInput::Placed)]);
     }
 
     /// Passes inputs to the sender, and returns its next deadline.
     fn step(&self, inputs: impl IntoIterator<Item = SenderInput>) -> Option<Nanos> {
-        let (mut state, mut orders, now) = (self.lock(), Vec::new(), actors::now());
+        let (mut state, mut orders, now) = (self.state.lock(), Vec::new(), actors::now());
         inputs.into_iter().for_each(|input| state.sender.step(now, input, &mut orders));
         self.carry_out(&mut state, orders);
         self.progress.notify_waiters();
@@ -320,10 +321,6 @@ impl Outgoing {
         let shown = std::mem::replace(&mut state.shown_messages, state.sender.messages());
         self.buffered_metric.increment(state.shown_messages as f64 - shown as f64);
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Ending {
@@ -338,7 +335,7 @@ impl Ending {
 
 impl Drop for Ending {
     fn drop(&mut self) {
-        let (outgoing, mut state) = (&self.0, self.0.lock());
+        let (outgoing, mut state) = (&self.0, self.0.state.lock());
         let casts = std::mem::take(&mut state.sender).casts() as u64;
         (state.has_ended, state.dropped) = (true, state.dropped + casts);
         state.callers.clear();

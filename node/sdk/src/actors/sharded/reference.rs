@@ -12,11 +12,12 @@
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 use protocol::sharding::MESSAGE_MAX;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, Message};
 use tokio_util::sync::CancellationToken;
@@ -75,7 +76,7 @@ impl Kind {
         key: Arc<str>,
     ) -> Result<ActorRef<M>, Error> {
         let (number, earlier) = {
-            let mut table = self.references.lock();
+            let mut table = self.references.0.lock();
             if let Some(shared) = table.shared::<M>(&key) {
                 return Ok(shared.into());
             }
@@ -91,7 +92,7 @@ impl Kind {
         let started =
             start.now_or_never().ok_or_else(|| Error::Invalid("ractor did not start the reference".into()))?;
         let (new, _) = started.map_err(|why| Error::Invalid(why.to_string()))?;
-        self.references.lock().add(key, Mailbox { number, actor: new.get_cell(), mark: handover::mark::<M>, closed });
+        self.references.0.lock().add(key, Mailbox { number, actor: new.get_cell(), mark: handover::mark::<M>, closed });
         Ok(new)
     }
 }
@@ -99,12 +100,8 @@ impl Kind {
 impl References {
     /// Waits until all references have forwarded the messages that they have at this moment.
     pub(super) async fn forwarded(&self) {
-        let all = Vec::from_iter(self.lock().keys.values().flat_map(|key| &key.mailboxes).map(Mailbox::forwarded));
+        let all = Vec::from_iter(self.0.lock().keys.values().flat_map(|key| &key.mailboxes).map(Mailbox::forwarded));
         join_all(all).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -157,7 +154,7 @@ impl Mailbox {
 impl<M> Reference<M> {
     fn close(&self) {
         self.closed.cancel();
-        self.kind.references.lock().remove(&self.key, self.number);
+        self.kind.references.0.lock().remove(&self.key, self.number);
     }
 }
 

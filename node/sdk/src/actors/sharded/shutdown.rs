@@ -1,7 +1,7 @@
 //! The delivery of a client's buffered messages when its node shuts down.
 
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -66,7 +66,7 @@ pub async fn flush_all(client: &Client, give_up: impl Future) {
 }
 
 fn kinds(client: &Client) -> Vec<Arc<Kind>> {
-    Vec::from_iter(client.sharded_kinds().lock().unwrap_or_else(PoisonError::into_inner).values().cloned())
+    Vec::from_iter(client.sharded_kinds().lock().values().cloned())
 }
 
 /// The longest chain of messages, each sent by the handler of the one before, that is delivered before the drain.

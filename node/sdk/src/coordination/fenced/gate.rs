@@ -1,8 +1,9 @@
 //! The fence check for your own service, and the HTTP header for the fence.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::panic::RefUnwindSafe;
 
+use parking_lot::Mutex;
 use protocol::Fence;
 
 use super::Error;
@@ -55,6 +56,9 @@ pub struct Gate {
     highest: Mutex<BTreeMap<String, Fence>>,
 }
 
+// The fencing tokens are still correct after a panic of an effect.
+impl RefUnwindSafe for Gate {}
+
 impl Gate {
     /// Runs `effect` with this fencing token, unless a higher token was accepted for `name`. Only one effect runs at a
     /// time, for all names together.
@@ -64,8 +68,7 @@ impl Gate {
     /// [`Error::Stale`] if a higher token was accepted. Then `effect` has not run.
     pub fn run<T>(&self, name: &str, fence: impl Into<Fence>, effect: impl FnOnce() -> T) -> Result<T, Error> {
         let held = fence.into();
-        // The fences are still correct after a panic of an effect.
-        let mut highest = self.highest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut highest = self.highest.lock();
         match highest.get_mut(name) {
             Some(current) if *current > held => return Err(Error::Stale { held, current: *current }),
             Some(current) => *current = held,

@@ -7,8 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::panic::RefUnwindSafe;
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::client::{Consistency, Work};
 use protocol::hosting::{GrantEvent, Grants};
@@ -41,6 +43,9 @@ struct News {
     changed: Notify,
 }
 
+// No code of the application runs under the lock.
+impl RefUnwindSafe for News {}
+
 struct Follower {
     client: Client,
     set: SetId,
@@ -66,7 +71,9 @@ impl ShardMembership {
                 return Err(*why);
             }
             // After a pause of this process, the task may not have noticed yet that the session has expired.
-            if let Some((_, shard)) = self.news.granted().pop_first().filter(|(_, shard)| shard.valid_for().is_some()) {
+            if let Some((_, shard)) =
+                self.news.granted.lock().pop_first().filter(|(_, shard)| shard.valid_for().is_some())
+            {
                 return Ok(shard);
             }
             self.news.changed.notified().await;
@@ -83,12 +90,6 @@ impl ShardMembership {
     }
 }
 
-impl News {
-    fn granted(&self) -> MutexGuard<'_, BTreeMap<Fence, Shard>> {
-        self.granted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Follower {
     async fn run(self, leaving: CancellationToken) {
         let (releases, released) = mpsc::unbounded_channel();
@@ -99,7 +100,7 @@ impl Follower {
             _ = self.write(released, leaving) => Lost::Gone,
         };
         self.news.end.get_or_init(|| why);
-        self.news.granted().clear();
+        self.news.granted.lock().clear();
         self.news.changed.notify_one();
     }
 
@@ -107,7 +108,7 @@ impl Follower {
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
         let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
         while let Some(holding) = self.next_holding(&grants).await? {
-            let mut granted = self.news.granted();
+            let mut granted = self.news.granted.lock();
             for event in grants.update(&holding) {
                 match event {
                     GrantEvent::Granted(grant) => {

@@ -11,10 +11,11 @@
 use std::collections::BTreeSet;
 use std::io::{self, PipeReader, PipeWriter};
 use std::iter;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use platform::{Abort, Command, InnerSession, Launch, Mark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::Receiver;
@@ -138,7 +139,7 @@ impl Leader {
     fn list_sessions(&self) -> Vec<ProcessSession> {
         let mut sessions = vec![self.session()];
         if let Some(mark) = self.mark() {
-            let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut inner = self.inner.lock();
             // The number of an empty session can be given out again.
             inner.retain(|inner| inner.session().is_some_and(ProcessSession::runs));
             inner.extend(self.session().inner(mark));

@@ -9,11 +9,12 @@
 use std::io;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::escaping;
 use nix::errno::Errno;
+use parking_lot::Mutex;
 use platform::{Abort, Command};
 use protocol::state::FailureCause;
 use tokio::runtime::Handle;
@@ -209,7 +210,7 @@ impl Runner {
                 None
             }
         };
-        let mut janitor = self.janitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut janitor = self.janitor.lock();
         if janitor.take_if(|janitor| janitor.has_ended()).is_some() {
             tracing::warn!(
                 "the janitor process was killed: children of the commands that run now may outlive this node"

@@ -9,11 +9,12 @@
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use api::escaping;
 use api::tasks::uploads;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::state::AttemptReport;
 use protocol::text::hex;
 use tokio::runtime::Handle;
@@ -28,7 +29,6 @@ use crate::handler::reports::store_detail;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
-use crate::mutex::lock;
 
 /// The parent of a node's workspaces, which exists while there are any. After a crash, the next start removes it.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +84,7 @@ impl Workspaces {
     }
 
     fn parent(&self) -> io::Result<Arc<TemporaryFolder>> {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         if let Some(parent) = known.upgrade().filter(|parent| !parent.is_removed()) {
             return Ok(parent);
         }

@@ -24,7 +24,7 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use actors::Fatal;
@@ -32,13 +32,12 @@ pub use actors::links::cluster::OutputPart as Part;
 use actors::links::cluster::{LogView, Stream};
 use actors::store::spare::{self, Shortage, Worth};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use protocol::{Attempt, TaskId};
 pub use shares::LogOwner;
 pub use table::Limits;
 use table::{Found, LogId, Table};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-
-use crate::mutex::lock;
 
 /// The output of the attempts of a node. Cheap to clone.
 #[derive(Clone)]
@@ -124,7 +123,7 @@ impl TaskLogs {
         }
         let (state, changed, position, streams, lost, is_slow) = Default::default();
         let source = Arc::new(Source { attempt, owner, state, changed, position, streams, lost, is_slow });
-        self.store.running().insert(attempt, Arc::clone(&source));
+        self.store.running.lock().insert(attempt, Arc::clone(&source));
         AttemptLog { target: Some((self.clone(), source)), stream: None }
     }
 
@@ -176,7 +175,7 @@ impl TaskLogs {
     #[must_use]
     pub fn tasks(&self, older_than: Duration) -> Vec<TaskId> {
         let mut tasks = self.store.table().tasks(older_than);
-        let running: HashSet<TaskId> = self.store.running().keys().map(|attempt| attempt.task).collect();
+        let running: HashSet<TaskId> = self.store.running.lock().keys().map(|attempt| attempt.task).collect();
         tasks.retain(|task| !running.contains(task));
         tasks
     }
@@ -261,7 +260,7 @@ impl Store {
     /// Removes an attempt from the running ones if it has ended and all of its output is stored.
     fn forget(&self, source: &Arc<Source>) {
         if source.state().has_ended()
-            && let Entry::Occupied(known) = self.running().entry(source.attempt)
+            && let Entry::Occupied(known) = self.running.lock().entry(source.attempt)
             && Arc::ptr_eq(known.get(), source)
         {
             known.remove();
@@ -269,22 +268,17 @@ impl Store {
     }
 
     fn source(&self, attempt: Attempt) -> Option<Arc<Source>> {
-        self.running().get(&attempt).cloned()
+        self.running.lock().get(&attempt).cloned()
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
         let table = self.table.get_or_init(|| {
             let running = Arc::clone(&self.running);
-            let is_running = move |attempt: Attempt| lock(&running).contains_key(&attempt);
+            let is_running = move |attempt: Attempt| running.lock().contains_key(&attempt);
             Mutex::new(Table::open(self.folder.clone(), self.limits, is_running))
         });
         // After a panic, the table may miss a piece, and is still consistent.
-        table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn running(&self) -> MutexGuard<'_, HashMap<Attempt, Arc<Source>>> {
-        // No code can panic while it holds this lock.
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        table.lock()
     }
 }
 
@@ -369,11 +363,11 @@ impl TaskLogs {
 
 impl Source {
     fn state(&self) -> State {
-        *lock(&self.state)
+        *self.state.lock()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        let result = change(&mut lock(&self.state));
+        let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
     }
@@ -493,7 +487,7 @@ mod tests {
         assert_eq!(read, part(4, "", true));
         log.write(b"late").await;
         assert_eq!(logs.read(ATTEMPT, 0, LONG).await, part(0, "half", true));
-        while !logs.store.running().is_empty() {
+        while !logs.store.running.lock().is_empty() {
             tokio::task::yield_now().await;
         }
     }
@@ -519,7 +513,7 @@ mod tests {
         assert!(log.has_output() && logs.tasks(Duration::ZERO).is_empty());
         assert_eq!(logs.tail(ATTEMPT).await, Some(part(0, "why", true)));
         log.close();
-        while !logs.store.running().is_empty() {
+        while !logs.store.running.lock().is_empty() {
             tokio::task::yield_now().await;
         }
         assert_eq!((logs.tasks(Duration::ZERO), logs.tasks(LONG)), (vec![ATTEMPT.task], vec![]));

@@ -9,11 +9,12 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use protocol::client::Validity;
 use protocol::{ClusterId, NodeId, SessionId};
 use tokio::sync::watch;
@@ -98,7 +99,7 @@ impl WatchClient {
     /// time to live.
     pub fn name(&self, session: SessionId, validity: watch::Receiver<Validity>) {
         let cluster = (self.shared.look)().and_then(|look| look.cluster);
-        self.shared.sessions().insert(session, (cluster, validity));
+        self.shared.sessions.lock().insert(session, (cluster, validity));
         self.begin();
     }
 
@@ -116,13 +117,9 @@ impl WatchClient {
 }
 
 impl Shared {
-    fn sessions(&self) -> std::sync::MutexGuard<'_, Sessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the sessions of this cluster that have not ended.
     fn standing(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
-        let mut sessions = self.sessions();
+        let mut sessions = self.sessions.lock();
         sessions.retain(|_, (_, validity)| matches!(*validity.borrow(), Validity::Until(_)));
         sessions.iter().filter(|(_, (opened_in, _))| *opened_in == cluster).map(|(session, _)| *session).collect()
     }

@@ -14,7 +14,6 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use protocol::NodeId;
-use sdk::mutex::lock;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
@@ -41,7 +40,7 @@ impl Mock {
         let handle = move |request: Request| async move {
             let (head, body) = request.into_parts();
             to_bytes(body, 2 * PART as usize).await.unwrap();
-            lock(&log).push(head.clone());
+            log.lock().push(head.clone());
             spawn_blocking(move || answer(&head)).await.unwrap()
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -65,7 +64,7 @@ impl Mock {
 
     /// Returns a header of each request so far.
     fn headers(&self, name: &str) -> Vec<String> {
-        lock(&self.requests).iter().map(|request| header(request, name).to_owned()).collect()
+        self.requests.lock().iter().map(|request| header(request, name).to_owned()).collect()
     }
 }
 
@@ -124,7 +123,7 @@ async fn a_part_that_fails_late_is_sent_again_without_the_others() {
     .await;
     let content = vec![0; PART as usize + 1];
     let stored = mock.store(KEYS, Variables::new()).put(OWN, file_of(&content), mock.write("output", &content)).await;
-    let sent = |part: &str| lock(&mock.requests).iter().filter(|request| query(request).contains(part)).count();
+    let sent = |part: &str| mock.requests.lock().iter().filter(|request| query(request).contains(part)).count();
     assert_eq!((stored, sent("partNumber=1"), sent("partNumber=2")), (Ok(()), 1, 2));
 }
 

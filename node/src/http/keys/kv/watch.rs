@@ -265,11 +265,12 @@ fn begin(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revision>, Dia
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use actors::KeptSession;
     use futures_util::FutureExt as _;
     use futures_util::future::BoxFuture;
+    use parking_lot::Mutex;
     use protocol::Profile;
     use protocol::client::Work;
     use protocol::state::{Answer, OpenSession, Query};
@@ -285,7 +286,7 @@ mod tests {
     impl Backend for Quiet {
         fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
             let Work::Read(Query::Watch(watch), _) = work else { panic!("only watches are sent") };
-            let mut asked = self.0.lock().unwrap();
+            let mut asked = self.0.lock();
             asked.push(watch.after);
             let answer = match asked.len() {
                 1 => Ok(Answer::Changes(Changes { changes: Vec::new(), next: Revision(9) })),
@@ -313,7 +314,7 @@ mod tests {
         let told = changes_after(&client, "a/", &mut next, Duration::from_secs(60)).await;
         assert!(matches!(told, Err(Error::NoQuorum { .. })), "{told:?}");
         assert_eq!(next, Revision(9), "the next request begins here");
-        assert_eq!(*node.0.lock().unwrap(), [Revision(3), Revision(9)]);
+        assert_eq!(*node.0.lock(), [Revision(3), Revision(9)]);
     }
 
     #[tokio::test]

@@ -1,10 +1,10 @@
 //! The report into which all checks write their problems.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::types::{ClusterProblem, ClusterProblems, ProblemCode, Severity};
+use parking_lot::Mutex;
 use protocol::sorting::OrderBy as _;
 use sdk::error::Error;
 
@@ -39,11 +39,11 @@ impl Report {
     }
 
     pub(super) fn unchecked(&self, what: &str, why: &str) {
-        self.found().list.unchecked.push(format!("{what}: {why}"));
+        self.found.lock().list.unchecked.push(format!("{what}: {why}"));
     }
 
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let Found { list, counts } = &mut *self.found();
+        let Found { list, counts } = &mut *self.found.lock();
         let alike = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
         *alike += 1;
         if *alike <= ALIKE_MAX {
@@ -55,7 +55,7 @@ impl Report {
 
     /// Returns the problems, the most urgent first.
     pub(super) fn finish(self) -> ClusterProblems {
-        let mut found = std::mem::take(&mut self.found().list);
+        let mut found = std::mem::take(&mut self.found.lock().list);
         found
             .problems
             .order_by_key(|problem| (problem.severity.clone(), problem.code.clone(), problem.subject.clone()));
@@ -64,11 +64,7 @@ impl Report {
     }
 
     pub(super) fn counts(&self) -> Counts {
-        self.found().counts.clone()
-    }
-
-    fn found(&self) -> MutexGuard<'_, Found> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock().counts.clone()
     }
 }
 

@@ -68,7 +68,7 @@ async fn prepare(teams: &TwoTeams, flood: Flood) -> Vec<TaskId> {
     }
     // Accepted work may use spare room, so other data takes most of that.
     let (ballast, is_needed) = (Bytes::from(vec![0; MAX_VALUE]), matches!(flood, Flood::Steps | Flood::Attempts));
-    let surplus = || (QUOTAS.start() - teams.fixture.toy.state.lock().unwrap().0.bytes()).saturating_sub(FREE_ROOM);
+    let surplus = || (QUOTAS.start() - teams.fixture.toy.state.lock().0.bytes()).saturating_sub(FREE_ROOM);
     while is_needed && surplus() > 0 {
         let value = ballast.slice(..MAX_VALUE.min(surplus() as usize));
         client.write(Operation::Put(Put::new(format!("ballast/{}", surplus()), value))).await.unwrap();
@@ -78,7 +78,7 @@ async fn prepare(teams: &TwoTeams, flood: Flood) -> Vec<TaskId> {
 
 /// Repeats the requests until the quota of `alpha` stops them.
 async fn run(teams: &TwoTeams, flood: Flood, requests: &[&str], waiting: Vec<TaskId>) -> Result<(), String> {
-    let state = || teams.fixture.toy.state.lock().unwrap().0.clone();
+    let state = || teams.fixture.toy.state.lock().0.clone();
     let text = "x".repeat(if flood == Flood::Logs { 512 << 10 } else { 2 << 10 });
     for round in 1..=if waiting.is_empty() { ROUNDS } else { waiting.len() } {
         if state().waiting_tasks().pauses().is_paused("alpha.job") && flood == Flood::Attempts {

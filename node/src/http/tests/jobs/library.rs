@@ -17,7 +17,7 @@ async fn thousands_of_tasks_take_a_few_requests() {
     let mut job = client.job("large");
     job.add((1..=2_500).map(|number| client.submit_raw("tenure.echo", format!("{number}")))).await.unwrap();
     job.close().await.unwrap();
-    assert_eq!(toy.state.lock().unwrap().2, 1 + 5 + 1, "one write opens, five add, and one closes");
+    assert_eq!(toy.state.lock().2, 1 + 5 + 1, "one write opens, five add, and one closes");
 
     (1..=2_500).for_each(|task| rig.finish(task, Err("no")));
     let numbers: Vec<u64> = job.results_raw().map_ok(|result| result.number).try_collect().await.unwrap();
@@ -113,7 +113,7 @@ async fn a_retry_waits_for_a_cancellation_and_says_how_far_it_came() {
     job.cancel().await.unwrap();
     client.write(Operation::Pause(PauseOperation::DrainKind("draining".into()))).await.unwrap();
 
-    let writes = || toy.state.lock().unwrap().2;
+    let writes = || toy.state.lock().2;
     let before = writes();
     let cancel_after_a_refusal = async {
         while writes() == before {

@@ -11,8 +11,8 @@ fn trimmed() -> Fixture {
     let mut archive = fixture.toy.archive_stats();
     (archive.is_on, archive.tasks, archive.bytes, archive.memory_bytes) = (true, 7, 900, 50);
     (archive.retained_bytes, archive.retained_limit, archive.retention) = (600, 800, 24 * HOUR);
-    archive.trimmed_until = Some(fixture.toy.state.lock().unwrap().0.time());
-    *fixture.toy.archive.lock().unwrap() = Some(archive);
+    archive.trimmed_until = Some(fixture.toy.state.lock().0.time());
+    *fixture.toy.archive.lock() = Some(archive);
     fixture.toy.pass(2 * HOUR);
     fixture
 }

@@ -130,7 +130,7 @@ async fn the_reasons_of_the_master_are_problems_unless_the_task_waits_for_its_tu
     ] {
         let mut wait = TaskWait::new(TaskId(1), "render".into());
         wait.workers = vec![group(other, None), group(unfit, time)];
-        *fixture.toy.waits.lock().unwrap() = vec![wait];
+        *fixture.toy.waits.lock() = vec![wait];
         assert_eq!(problems(&fixture).await[1..].concat(), expected);
         assert_eq!(alarms(&fixture).await.is_empty(), expected.is_empty());
     }
@@ -142,7 +142,7 @@ async fn a_stalled_archive_is_a_warning_until_the_quota_is_full() {
     assert!(alarms(&fixture).await.is_empty());
     let mut archive = fixture.toy.archive_stats();
     archive.stalled_for = Some(Duration::from_millis(75_300));
-    *fixture.toy.archive.lock().unwrap() = Some(archive);
+    *fixture.toy.archive.lock() = Some(archive);
     assert_eq!(alarms(&fixture).await, ["warning archive-stalled"]);
     assert!(problems(&fixture).await[1].contains("for 1m15s, so they stay in memory"));
 
@@ -276,7 +276,7 @@ async fn stored_replies_stop_writes_only_after_a_warning() {
 /// Uses up a fixed limit, and checks its problem on the way. `take` adds less than 2 %, or returns false if refused.
 async fn exhaust(fixture: &Fixture, resource: Resource, mut take: impl FnMut() -> bool) {
     let used_percent = || {
-        let answer = fixture.toy.state.lock().unwrap().0.query(&Query::Capacities);
+        let answer = fixture.toy.state.lock().0.query(&Query::Capacities);
         let all: Vec<Capacity> = answer.try_into().unwrap();
         all.iter().find(|one| one.resource == resource).unwrap().percent()
     };

@@ -1,6 +1,6 @@
 //! Tests of skipping time.
 
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::actor::Turn;
@@ -86,7 +86,7 @@ impl crate::actor::DurableActor for Reminder {
     type Reply = ();
 
     async fn handle(&self, turn: &mut Turn<Self>, count: u32, (): &mut ()) -> Result<(), crate::actor::ActorError> {
-        self.0.lock().unwrap().push(count);
+        self.0.lock().push(count);
         turn.set_timer("next", DAY, count + 1);
         Ok(())
     }
@@ -98,7 +98,7 @@ async fn the_timers_of_an_actor_expire_in_their_order() {
     let cluster = TestCluster::builder().nodes(1).actor(Reminder(seen.clone())).start().await.unwrap();
     cluster.client(0).actor::<Reminder>("a").call(0).await.unwrap();
     cluster.advance(3 * DAY).await;
-    assert_eq!(*seen.lock().unwrap(), [0, 1, 2, 3]);
+    assert_eq!(*seen.lock(), [0, 1, 2, 3]);
 }
 
 #[tokio::test]
