@@ -107,11 +107,12 @@ async fn exchange(
         return Ok(None);
     }
     if peeked == first.len() {
+        let exchanges = &shared.exchanges;
         match first {
             credentials::MAGIC => return credentials::serve(shared, stream, from).await.map(|()| None),
-            files::MAGIC => return files::accept(shared, stream).await.map(|()| None),
-            output::MAGIC | output::VIEW_MAGIC => return output::accept(shared, stream, first).await.map(|()| None),
-            stored::MAGIC => return stored::accept(shared, stream).await.map(|()| None),
+            files::MAGIC => return exchanges.files.accept(shared, stream).await.map(|()| None),
+            output::MAGIC | output::VIEW_MAGIC => return exchanges.logs.accept(shared, stream).await.map(|()| None),
+            stored::MAGIC => return exchanges.stored.accept(shared, stream).await.map(|()| None),
             _ if redirect(shared, &mut stream, from, first).await? => return Ok(None),
             _ => {}
         }

@@ -32,16 +32,17 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::copies::find_original;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
+use self::exchange::Exchanges;
+pub use self::exchange::{Caller, Output};
 pub use self::file_messages::{
     Backlog, Chore, FileAnswer, FileId, FileKind, FileQuestion, FileRef, Held, Intent, PUT_MAX,
 };
-pub use self::files::Caller;
 pub use self::gate::JoinGate;
 use self::gateway::{GatewayWire, LinkGateway, PeerGateway, gateway_name};
 use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
-pub use self::output::{LogView, Output, OutputPart, OutputQuestion};
+pub use self::output::{LogView, OutputPart, OutputQuestion};
 pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
 use super::failures::{Failures, LinkFault, Troubles};
 use super::packet_loss::Losses;
@@ -56,6 +57,7 @@ mod copies;
 mod credentials;
 mod dial;
 mod evidence;
+mod exchange;
 mod file_messages;
 mod files;
 #[cfg(test)]
@@ -137,9 +139,7 @@ struct Shared {
     insecure: bool,
     /// Says which workers may have links. Unset if this process does not know.
     gate: OnceLock<JoinGate>,
-    output: output::Exchange,
-    stored: stored::Exchange,
-    files: files::Exchange,
+    exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
     turned_away: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
@@ -218,9 +218,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         tls,
         insecure,
         gate: OnceLock::new(),
-        output: output::Exchange::default(),
-        stored: stored::Exchange::default(),
-        files: files::Exchange::default(),
+        exchanges: Exchanges::default(),
         turned_away: Mutex::default(),
         targets: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),

@@ -1,37 +1,25 @@
-//! The output of attempts, from the node that has it to the node that a client has asked.
+//! The [exchange](super::exchange) of live logs, from the node that runs an attempt to the node that a client has asked.
 //!
-//! Each part has a connection of its own to the port for links. So every node can be reached, also one without HTTP, and
-//! output takes no room on a link.
-//!
-//! 1. The caller sends four bytes that announce the request. With a secret, a TLS handshake follows.
-//! 2. Both sides send a hello, and judge that of the other side as for a link.
-//! 3. The caller sends its question, with a [`LogView`] if it has announced one, and gets the next part as soon as there is one.
+//! The caller sends a request, with a [`LogView`] if its magic bytes have announced one. It gets the next part as soon as
+//! there is one. Each part has a connection of its own.
 //!
 //! # Invariants
 //!
 //! * Only members get an answer. A worker that has joined with a token shows its output, and reads that of no other node.
-//! * A node holds at most [`ANSWERS_MAX`] questions, each for a limited time.
+//! * A request waits at most [`WAIT_MAX`].
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use platform::partition;
 use protocol::version::Version;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
 
-use super::hello::{self, Answer, Hello};
-use super::hello_stream::HelloStream;
-use super::{Shared, Stream, stream};
-use crate::links::{Refusal, Role};
+use super::exchange::{Connection, Output, Request};
+use super::{Stream, hello};
+use crate::links::Role;
 
 /// A request for the next part of an attempt's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,41 +70,13 @@ pub struct OutputPart {
     pub is_last: bool,
 }
 
-/// The exchange of output with other nodes.
-#[derive(Clone)]
-pub struct Output(pub(super) Arc<Shared>);
-
-/// The state of the exchange in one process.
-pub(super) struct Exchange {
-    source: OnceLock<Source>,
-    answers: Arc<Semaphore>,
-    /// The other node closes connections if too many from one address are in their handshake.
-    handshakes: Semaphore,
-}
-
-type Source = Box<dyn Fn(OutputQuestion, LogView) -> Pin<Box<dyn Future<Output = OutputPart> + Send>> + Send + Sync>;
-
-impl Default for Exchange {
-    fn default() -> Self {
-        let (answers, handshakes) = (Arc::new(Semaphore::new(ANSWERS_MAX)), Semaphore::new(HANDSHAKES_MAX));
-        Self { source: OnceLock::new(), answers, handshakes }
-    }
-}
-
-impl Exchange {
-    /// Returns the permit to serve one more caller.
-    pub(super) fn place(&self) -> Option<OwnedSemaphorePermit> {
-        self.answers.clone().try_acquire_owned().ok()
-    }
-}
-
 impl Output {
     /// Answers the questions of other nodes with this function. Only the first call counts.
     pub fn serve<F>(&self, source: impl Fn(OutputQuestion, LogView) -> F + Send + Sync + 'static)
     where
         F: Future<Output = OutputPart> + Send + 'static,
     {
-        drop(self.0.output.source.set(Box::new(move |question, view| Box::pin(source(question, view)))));
+        self.0.exchanges.logs.serve(move |_, (question, view)| source(question, view));
     }
 
     /// Asks the node at this address.
@@ -131,77 +91,37 @@ impl Output {
         question: OutputQuestion,
         view: LogView,
     ) -> Result<OutputPart, String> {
-        let has_view = view != LogView::default();
-        let ask = async {
-            let mut stream = self.connect(if has_view { VIEW_MAGIC } else { MAGIC }, node, addr).await?;
-            hello::write(&mut stream, &question).await?;
-            if has_view {
-                hello::write(&mut stream, &view).await?;
-            }
-            stream.read_long(PART_MAX).await
-        };
-        within(question.wait.min(WAIT_MAX) + TIMEOUT, ask).await
-    }
-
-    /// Opens a connection that begins with these four bytes.
-    pub(super) async fn connect(&self, magic: [u8; 4], expected: NodeId, addr: SocketAddr) -> io::Result<HelloStream> {
-        let (shared, refused) = (&self.0, |why: Refusal| io::Error::new(io::ErrorKind::PermissionDenied, why));
-        if !shared.may_dial(addr) {
-            return Err(refused(Refusal::NotLoopback(addr)));
-        }
-        let _turn = shared.output.handshakes.acquire().await;
-        let mut stream = partition::connect(addr).await?;
-        stream::tune(&stream)?;
-        stream.write_all(&magic).await?;
-        let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
-        hello::write(&mut stream, &shared.hello()).await?;
-        let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
-        let is_other = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
-        match stream.contradicts(&theirs).or(refusal).or(is_other) {
-            Some(why) => Err(refused(why)),
-            None => Ok(stream),
-        }
+        self.0.exchanges.logs.call(&self.0, (node, addr), &(question, view)).await
     }
 }
 
-/// Waits for an answer, or returns in words why there is none.
-pub(super) async fn within<T>(limit: Duration, ask: impl Future<Output = io::Result<T>>) -> Result<T, String> {
-    let answer = timeout(limit, ask).await.map_err(|_| "no answer in time".to_owned())?;
-    answer.map_err(|error| hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string()))
-}
+impl Request for (OutputQuestion, LogView) {
+    type Response = OutputPart;
 
-/// Exchanges hellos with a caller. Returns its stream and hello if it belongs to the cluster and has one of these roles.
-pub(super) async fn greet(
-    shared: &Shared,
-    mut stream: TcpStream,
-    readers: &[Role],
-) -> io::Result<Option<(HelloStream, Hello)>> {
-    stream.read_exact(&mut [0; MAGIC.len()]).await?;
-    let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
-    let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
-    let stranger =
-        (!readers.contains(&theirs.role)).then(|| Refusal::Untrusted { why: "only members read output".into() });
-    let untrusted = stream.contradicts(&theirs).or(stranger).or_else(|| shared.refuse_role(&theirs));
-    let refusal = untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie));
-    let is_accepted = refusal.is_none();
-    hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
-    Ok(is_accepted.then_some((stream, theirs)))
-}
+    const REUSES_CONNECTION: bool = false;
 
-/// Reads the question of another node. The answer gets a task of its own, because it may take longer than a hello.
-pub(super) async fn accept(shared: &Shared, stream: TcpStream, magic: [u8; 4]) -> io::Result<()> {
-    let Some((mut stream, _)) = greet(shared, stream, &[Role::Node]).await? else { return Ok(()) };
-    let question: OutputQuestion = hello::read(&mut stream).await?;
-    let view: LogView = if magic == VIEW_MAGIC { hello::read(&mut stream).await? } else { LogView::default() };
-    let (Some(source), Some(place)) = (shared.output.source.get(), shared.output.place()) else { return Ok(()) };
-    let part = source(OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question }, view);
-    shared.spawn(async move {
-        let part = part.await;
-        // If the caller has left, the answer is not needed.
-        let _ = timeout(TIMEOUT, stream.write_long(&part, PART_MAX)).await;
-        drop(place);
-    });
-    Ok(())
+    fn callers(_: Role) -> &'static [Role] {
+        &[Role::Node]
+    }
+
+    fn magic(&self) -> [u8; 4] {
+        if self.1 == LogView::default() { MAGIC } else { VIEW_MAGIC }
+    }
+
+    fn wait(&self) -> Duration {
+        self.0.wait.min(WAIT_MAX)
+    }
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let view = if self.magic() == VIEW_MAGIC { hello::frame(&self.1)? } else { Vec::new() };
+        Ok([hello::frame(&self.0)?, view].concat())
+    }
+
+    async fn read(Connection { stream, magic, .. }: &mut Connection) -> io::Result<Result<Self, OutputPart>> {
+        let question: OutputQuestion = hello::read(stream).await?;
+        let view = if *magic == VIEW_MAGIC { hello::read(stream).await? } else { LogView::default() };
+        Ok(Ok((OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question }, view)))
+    }
 }
 
 /// The first bytes of a request for output.
@@ -210,17 +130,5 @@ pub(super) const MAGIC: [u8; 4] = *b"TENO";
 /// The same for a request with a [`LogView`].
 pub(super) const VIEW_MAGIC: [u8; 4] = *b"TENV";
 
-/// The longest encoded part, in bytes.
-pub(super) const PART_MAX: usize = 1 << 20;
-
-/// Maximum number of questions that wait for their answer.
-const ANSWERS_MAX: usize = 1_024;
-
-/// Maximum number of connections that this process opens at the same time.
-const HANDSHAKES_MAX: usize = 4;
-
 /// The longest wait of one question.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// Time limit for an answer, in addition to its wait.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);

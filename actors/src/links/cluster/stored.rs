@@ -1,26 +1,18 @@
-//! Stored outputs of commands, from the node that has their files to a member or a client.
-//!
-//! A connection begins like one for [`output`], and stays in the [`Pool`] of its caller.
+//! The [exchange](super::exchange) of stored outputs, from the node that has their files to a member or a client.
 //!
 //! # Invariants
 //!
 //! * Members may ask any node, and clients any member. A worker that has joined with a token gets no answer.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use bytes::Bytes;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
-use super::hello_stream::HelloStream;
-use super::output::{self, Output, PART_MAX};
-use super::pool::{LIFETIME, Pool};
-use super::{Shared, hello};
+use super::exchange::{Connection, Output, Request};
+use super::hello;
 use crate::links::Role;
 
 /// One of the outputs of a command.
@@ -63,23 +55,13 @@ pub enum StoredAnswer {
     Unavailable(String),
 }
 
-/// The state of the exchange in one process.
-#[derive(Default)]
-pub(super) struct Exchange {
-    source: OnceLock<Source>,
-    pool: Pool,
-}
-
-type Source = Arc<dyn Fn(NodeId, StoredQuestion) -> Pin<Box<dyn Future<Output = StoredAnswer> + Send>> + Send + Sync>;
-
 impl Output {
     /// Answers questions about the stored outputs of any node with this function. Only the first call counts.
     pub fn serve_stored<F>(&self, source: impl Fn(NodeId, StoredQuestion) -> F + Send + Sync + 'static)
     where
         F: Future<Output = StoredAnswer> + Send + 'static,
     {
-        let source: Source = Arc::new(move |holder, question| Box::pin(source(holder, question)));
-        drop(self.0.stored.source.set(source));
+        self.0.exchanges.stored.serve(move |_, (holder, question)| source(holder, question));
     }
 
     /// Asks the node at this address about the outputs of `holder`, which may be another node.
@@ -93,32 +75,27 @@ impl Output {
         holder: NodeId,
         question: StoredQuestion,
     ) -> Result<StoredAnswer, String> {
-        let frame = hello::frame(&(holder, question)).map_err(|error| error.to_string())?;
-        self.0.stored.pool.ask(self, MAGIC, to, &frame).await
+        self.0.exchanges.stored.call(&self.0, to, &(holder, question)).await
     }
 }
 
-/// Greets a caller, and answers its questions in a task of their own.
-pub(super) async fn accept(shared: &Shared, stream: TcpStream) -> io::Result<()> {
-    let is_member = shared.table.identity.role == Role::Node;
-    let readers: &[Role] = if is_member { &[Role::Node, Role::Client] } else { &[Role::Node] };
-    let Some((stream, _)) = output::greet(shared, stream, readers).await? else { return Ok(()) };
-    let (Some(source), Some(place)) = (shared.stored.source.get().cloned(), shared.output.place()) else {
-        return Ok(());
-    };
-    shared.spawn(async move {
-        // A caller with an open question repeats it on a new connection.
-        let _ = timeout(LIFETIME, answer_all(stream, source)).await;
-        drop(place);
-    });
-    Ok(())
-}
+impl Request for (NodeId, StoredQuestion) {
+    type Response = StoredAnswer;
 
-async fn answer_all(mut stream: HelloStream, source: Source) -> io::Result<()> {
-    loop {
-        let (holder, question) = hello::read(&mut stream).await?;
-        let answer = source(holder, question).await;
-        stream.write_long(&answer, PART_MAX).await?;
+    fn callers(own: Role) -> &'static [Role] {
+        if own == Role::Node { &[Role::Node, Role::Client] } else { &[Role::Node] }
+    }
+
+    fn magic(&self) -> [u8; 4] {
+        MAGIC
+    }
+
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        hello::frame(self)
+    }
+
+    async fn read(connection: &mut Connection) -> io::Result<Result<Self, StoredAnswer>> {
+        hello::read(&mut connection.stream).await.map(Ok)
     }
 }
 

@@ -3,6 +3,7 @@
 //! Most tests run their nodes in one process. Where a process must die or pause, the test starts its own program again,
 //! as [`the_other_process`].
 
+mod exchanges;
 #[cfg(target_os = "linux")]
 mod forgotten;
 mod other_process;

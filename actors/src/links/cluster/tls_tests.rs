@@ -308,7 +308,7 @@ async fn a_node_with_too_many_parts_in_memory_is_busy_and_still_answers_readers(
         async move { if is_put { std::future::pending().await } else { FileAnswer::NoFile } }
     });
     let (output, to, (put, read)) = (b.0.output().unwrap(), (NodeId(1), a.0.address()), put_and_read());
-    for sent in 1..=files::BODIES_MAX {
+    for sent in 1..=exchange::LONG_REQUESTS_MAX {
         tokio::select! {
             answer = output.ask_files(to, &put) => panic!("{answer:?}"),
             _ = count.wait_for(|held| *held == sent) => {}

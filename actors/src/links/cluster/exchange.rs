@@ -1,0 +1,270 @@
+//! Requests and responses on connections of their own, beside the links. Live logs ([`output`](super::output)),
+//! [`stored`](super::stored) outputs and [`files`](super::files) travel this way.
+//!
+//! The connections use the port for links. So every node can be reached, also one without HTTP, and large data does not
+//! delay the messages on a link.
+//!
+//! 1. The caller sends four magic bytes, which name the type of its requests. With a secret, a TLS handshake follows.
+//! 2. Both sides send a hello, and check the other side's hello as for a link.
+//! 3. The caller sends one request after the other, and gets a response to each. Every type of [`Request`] has its own
+//!    encoding, which never changes.
+//!
+//! A node may close a connection at any time. If it was a reused one, the caller repeats its request on a new
+//! connection, so a request can arrive twice.
+//!
+//! # Invariants
+//!
+//! * A node serves at most [`CONNECTIONS_MAX`] connections for files, and as many for logs and stored outputs together.
+//! * Every connection has a limited lifetime.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use platform::partition;
+use protocol::{Incarnation, NodeId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::hello::{self, Answer, Hello};
+use super::hello_stream::HelloStream;
+use super::pool::Pool;
+use super::{FileQuestion, LogView, OutputQuestion, Shared, StoredQuestion, stream};
+use crate::links::{Refusal, Role};
+
+/// The exchange of logs, outputs and files with other nodes.
+#[derive(Clone)]
+pub struct Output(pub(super) Arc<Shared>);
+
+/// The process that has sent a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// Its id.
+    pub node: NodeId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// False for a client, and for a worker that has joined with a token.
+    pub is_member: bool,
+}
+
+/// A type of request: its encoding, and the callers that may send it.
+pub(super) trait Request: Sized + Send + Sync + 'static {
+    type Response: Serialize + DeserializeOwned + Send + Sync;
+
+    /// False if each request has a connection of its own.
+    const REUSES_CONNECTION: bool = true;
+
+    /// Returns the roles that may send such requests to a process with the role `own`.
+    fn callers(own: Role) -> &'static [Role];
+
+    /// Returns the first bytes of a connection for this request.
+    fn magic(&self) -> [u8; 4];
+
+    /// Returns the time for which the node may hold its response back.
+    fn wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Returns the bytes that this request has on a connection.
+    fn encode(&self) -> io::Result<Vec<u8>>;
+
+    /// Reads the next request, or returns the response that refuses it.
+    fn read(connection: &mut Connection) -> impl Future<Output = io::Result<Result<Self, Self::Response>>> + Send;
+}
+
+/// All exchanges of one process.
+pub(super) struct Exchanges {
+    pub logs: Exchange<(OutputQuestion, LogView)>,
+    pub stored: Exchange<(NodeId, StoredQuestion)>,
+    pub files: Exchange<FileQuestion>,
+    /// The other node closes connections if too many from one address are in their handshake.
+    handshakes: Semaphore,
+    long_requests: Arc<Semaphore>,
+}
+
+/// The sending and the serving side of one type of request.
+pub(super) struct Exchange<R: Request> {
+    pool: Pool,
+    handler: OnceLock<Handler<R>>,
+    connections: Arc<Semaphore>,
+}
+
+type Handler<R> =
+    Arc<dyn Fn(Caller, R) -> Pin<Box<dyn Future<Output = <R as Request>::Response> + Send>> + Send + Sync>;
+
+/// A connection, on the side that serves it.
+pub(super) struct Connection {
+    pub stream: HelloStream,
+    pub magic: [u8; 4],
+    pub caller: Caller,
+    long_requests: Arc<Semaphore>,
+    /// The permit of the current request, if that is a long one.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Default for Exchanges {
+    fn default() -> Self {
+        let permits = |count| Arc::new(Semaphore::new(count));
+        let readers = permits(CONNECTIONS_MAX);
+        Self {
+            logs: Exchange::new(readers.clone()),
+            stored: Exchange::new(readers),
+            files: Exchange::new(permits(CONNECTIONS_MAX)),
+            handshakes: Semaphore::new(HANDSHAKES_MAX),
+            long_requests: permits(LONG_REQUESTS_MAX),
+        }
+    }
+}
+
+impl<R: Request> Exchange<R> {
+    fn new(connections: Arc<Semaphore>) -> Self {
+        Self { pool: Pool::default(), handler: OnceLock::new(), connections }
+    }
+
+    /// Sets the function that responds to requests. Only the first call counts.
+    pub(super) fn serve<F>(&self, handler: impl Fn(Caller, R) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = R::Response> + Send + 'static,
+    {
+        drop(self.handler.set(Arc::new(move |caller, request| Box::pin(handler(caller, request)))));
+    }
+
+    /// Sends a request. Returns the response, or in words why there is none.
+    pub(super) async fn call(
+        &self,
+        shared: &Shared,
+        (node, addr): (NodeId, SocketAddr),
+        request: &R,
+    ) -> Result<R::Response, String> {
+        let call = async {
+            let frame = request.encode()?;
+            if let Some(stream) = self.pool.take(node)
+                && let Ok(response) = self.call_on(node, stream, &frame).await
+            {
+                return Ok(response);
+            }
+            let stream = connect(shared, request.magic(), node, addr).await?;
+            self.call_on(node, stream, &frame).await
+        };
+        let response = timeout(request.wait() + TIMEOUT, call).await.map_err(|_| "no answer in time".to_owned())?;
+        response.map_err(|error| hello::refusal(&error).map_or_else(|| error.to_string(), |why| why.to_string()))
+    }
+
+    async fn call_on(&self, node: NodeId, mut stream: HelloStream, frame: &[u8]) -> io::Result<R::Response> {
+        stream.write_all(frame).await?;
+        let response = stream.read_long(MESSAGE_MAX).await?;
+        if R::REUSES_CONNECTION {
+            self.pool.put(node, stream);
+        }
+        Ok(response)
+    }
+
+    /// Greets a caller. Its requests get a task of their own, because they may take longer than a hello.
+    pub(super) async fn accept(&self, shared: &Shared, stream: TcpStream) -> io::Result<()> {
+        let Some(connection) = greet(shared, stream, R::callers(shared.table.identity.role)).await? else {
+            return Ok(());
+        };
+        if let (Some(handler), Ok(permit)) = (self.handler.get().cloned(), self.connections.clone().try_acquire_owned())
+        {
+            shared.spawn(async move {
+                // An error only closes the connection.
+                let _ = connection.serve::<R>(handler).await;
+                drop(permit);
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Connection {
+    async fn serve<R: Request>(mut self, handler: Handler<R>) -> io::Result<()> {
+        let end = Instant::now() + LIFETIME;
+        loop {
+            let response = match timeout_at(end + TIMEOUT, R::read(&mut self)).await?? {
+                Ok(request) => timeout(request.wait() + LIFETIME, handler(self.caller, request)).await?,
+                Err(refusal) => refusal,
+            };
+            self.permit = None;
+            timeout(TIMEOUT, self.stream.write_long(&response, MESSAGE_MAX)).await??;
+            if !R::REUSES_CONNECTION || Instant::now() >= end {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reserves memory for a long request, until its response is ready. Returns false if none becomes free in time.
+    pub(super) async fn reserve_memory(&mut self) -> bool {
+        let permit = timeout(MEMORY_TIMEOUT, self.long_requests.clone().acquire_owned()).await;
+        self.permit = permit.ok().and_then(Result::ok);
+        self.permit.is_some()
+    }
+}
+
+/// Opens a connection that begins with these magic bytes.
+pub(super) async fn connect(
+    shared: &Shared,
+    magic: [u8; 4],
+    expected: NodeId,
+    addr: SocketAddr,
+) -> io::Result<HelloStream> {
+    let refused = |why: Refusal| io::Error::new(io::ErrorKind::PermissionDenied, why);
+    if !shared.may_dial(addr) {
+        return Err(refused(Refusal::NotLoopback(addr)));
+    }
+    let _turn = shared.exchanges.handshakes.acquire().await;
+    let mut stream = partition::connect(addr).await?;
+    stream::tune(&stream)?;
+    stream.write_all(&magic).await?;
+    let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
+    hello::write(&mut stream, &shared.hello()).await?;
+    let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
+    let is_other = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
+    match stream.contradicts(&theirs).or(refusal).or(is_other) {
+        Some(why) => Err(refused(why)),
+        None => Ok(stream),
+    }
+}
+
+/// Exchanges hellos with a caller. Returns its connection if it belongs to the cluster and has one of these roles.
+async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[Role]) -> io::Result<Option<Connection>> {
+    let mut magic = [0; 4];
+    stream.read_exact(&mut magic).await?;
+    let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
+    let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
+    let stranger =
+        (!roles.contains(&theirs.role)).then(|| Refusal::Untrusted { why: "only members read output".into() });
+    let untrusted = stream.contradicts(&theirs).or(stranger).or_else(|| shared.refuse_role(&theirs));
+    let refusal = untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie));
+    let is_accepted = refusal.is_none();
+    hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
+    let caller = Caller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == Role::Node };
+    let long_requests = shared.exchanges.long_requests.clone();
+    Ok(is_accepted.then_some(Connection { stream, magic, caller, long_requests, permit: None }))
+}
+
+/// The longest encoded request or response, in bytes.
+pub(super) const MESSAGE_MAX: usize = 1 << 20;
+
+/// Maximum number of connections that a node serves.
+const CONNECTIONS_MAX: usize = 1_024;
+
+/// Maximum number of connections that this process opens at the same time.
+const HANDSHAKES_MAX: usize = 4;
+
+/// Maximum number of long requests in memory.
+pub(super) const LONG_REQUESTS_MAX: usize = 32;
+
+/// Time for which a long request waits for memory. The rest of the caller's time is for the response.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time limit for a response, in addition to the wait of its request.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time after which a node closes a connection, so that it does not outlive the credentials of its caller for long.
+const LIFETIME: Duration = Duration::from_secs(30);
