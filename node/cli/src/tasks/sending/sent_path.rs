@@ -9,10 +9,9 @@ use api::diagnostic::{Code, Diagnostic};
 use protocol::state::{Upload, UploadHash};
 use protocol::text::hex;
 use sdk::handler::exec::SentName;
-use sdk::handler::tarball::{self, Listing};
+use sdk::handler::tarball::{self, HashingWriter, Listing};
 use sdk::handler::word::Word;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
 use super::{shown, usage};
 
@@ -45,13 +44,6 @@ enum Times {
     Input(u64),
     /// The times are in the archive, and this is the hash that it would have without them.
     Archive(UploadHash),
-}
-
-/// A writer that measures the bytes that it passes on.
-struct Measure<W> {
-    out: W,
-    hash: Sha256,
-    bytes: u64,
 }
 
 impl Source {
@@ -119,17 +111,17 @@ impl Source {
 
     /// Reads the listed files, and writes their archive.
     pub(crate) fn pack(self, listing: &Listing, out: &mut dyn Write) -> Result<SentPath, Diagnostic> {
-        let (mut archive, mut plain) = (Measure::new(out), Measure::new(io::sink()));
+        let (mut archive, mut plain) = (HashingWriter::new(out), HashingWriter::new(io::sink()));
         let times = match self.time_for_input(listing) {
             Some(time) => listing.write(&mut archive).map(|()| Times::Input(time)),
-            None => listing.write_both(&mut archive, &mut plain).map(|()| Times::Archive(plain.hash.finalize().into())),
+            None => listing.write_both(&mut archive, &mut plain).map(|()| Times::Archive(plain.finish())),
         };
         let times = times.map_err(|error| unreadable(self.path(), &error))?;
-        if archive.bytes > Upload::MAX_BYTES {
+        if archive.bytes() > Upload::MAX_BYTES {
             let why = "the size of its archive exceeds the limit of 1GiB";
             return Err(unreadable(self.path(), &io::Error::new(ErrorKind::FileTooLarge, why)));
         }
-        Ok(SentPath { source: self, sha256: archive.hash.finalize().into(), bytes: archive.bytes, times })
+        Ok(SentPath { source: self, bytes: archive.bytes(), sha256: archive.finish(), times })
     }
 
     /// Returns the time of a single file. A retry does not change the input, so its archives have their times.
@@ -173,24 +165,5 @@ pub(super) fn unreadable(path: &Path, error: &io::Error) -> Diagnostic {
         Diagnostic::new(Code::TooLarge, message).hint("keep large data on storage that the nodes can read")
     } else {
         usage(message)
-    }
-}
-
-impl<W> Measure<W> {
-    fn new(out: W) -> Self {
-        Self { out, hash: Sha256::new(), bytes: 0 }
-    }
-}
-
-impl<W: Write> Write for Measure<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.out.write_all(bytes)?;
-        self.hash.update(bytes);
-        self.bytes += bytes.len() as u64;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
     }
 }

@@ -12,6 +12,7 @@
 //! * Unpacking writes nothing outside its directory, whatever names and links it meets.
 
 mod entries;
+mod hashing;
 mod note;
 mod pack;
 mod staging;
@@ -26,8 +27,9 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
+pub use self::hashing::{HashingWriter, sha256_of};
 pub use self::pack::Listing;
-pub use self::staging::{StagedFile, Staging, sha256_of};
+pub use self::staging::{StagedFile, Staging};
 pub(crate) use self::unpack::{Unpacked, Unpacker};
 
 /// Returns a path without `.` components, or `None` if it is absolute or contains `..`.

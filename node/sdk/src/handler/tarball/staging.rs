@@ -8,16 +8,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use super::entries::{self, Content, Entry, outside};
+use super::hashing::{HashingWriter, sha256_of};
 use super::note::Note;
 use super::{
     EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, about, is_restricted, modified_ns, resolution_ns, set_modified,
@@ -59,9 +59,6 @@ struct StagedDirectory {
     mode: u32,
     note: Option<Note>,
 }
-
-/// A writer that hashes the bytes that it passes on.
-struct Hashing<W>(W, Sha256);
 
 impl Staging {
     /// Unpacks an archive into a new staging directory in `root`.
@@ -155,10 +152,11 @@ impl Staging {
 
     fn write(&mut self, name: PathBuf, mode: u32, note: Option<Note>, content: Content<'_>) -> io::Result<()> {
         let (draft, mode) = (self.directory.path().join(self.files.len().to_string()), wanted_mode(mode, note));
-        let mut out = Hashing(File::options().write(true).create_new(true).mode(mode).open(&draft)?, Sha256::new());
+        let file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
+        let mut out = HashingWriter::new(&file);
         let bytes = content.copy_to(&mut out)?;
-        out.0.sync_data()?;
-        self.files.push(StagedFile { name, sha256: out.1.finalize().into(), bytes, draft, mode, note });
+        file.sync_data()?;
+        self.files.push(StagedFile { name, sha256: out.finish(), bytes, draft, mode, note });
         Ok(())
     }
 
@@ -238,17 +236,6 @@ impl StagedFile {
     }
 }
 
-/// Returns the hash of a file's content, or `None` if it is not a regular file or cannot be read.
-#[must_use]
-pub fn sha256_of(path: &Path) -> Option<[u8; 32]> {
-    if !path.is_file() {
-        return None;
-    }
-    let mut hashing = Hashing(io::sink(), Sha256::new());
-    io::copy(&mut File::open(path).ok()?, &mut hashing).ok()?;
-    Some(hashing.1.finalize().into())
-}
-
 /// Returns the permissions of a returned file without the node's umask. It may be executable, read-only or private.
 fn wanted_mode(mode: u32, note: Option<Note>) -> u32 {
     let execute = if mode & EXECUTE_BITS == 0 { 0 } else { EXECUTE_BITS };
@@ -295,18 +282,6 @@ fn is_abandoned(directory: &Path) -> bool {
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     (has_drafts || age.is_some_and(|age| age >= CREATION_MAX)) && is_unlocked()
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let length = self.0.write(bytes)?;
-        self.1.update(&bytes[..length]);
-        Ok(length)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
 }
 
 /// The name of the locked file in a staging directory.
