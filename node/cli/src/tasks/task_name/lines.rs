@@ -16,16 +16,22 @@ pub(crate) struct JobLines<'a> {
 impl JobLines<'_> {
     /// Returns the number of the first task that does not come before a line. That task may not exist.
     pub(crate) async fn first_from(self, line: u64) -> Result<u64, Diagnostic> {
-        search(line, |number| async move { Ok(self.numbered(number).await?.as_ref().map(number_of)) }).await
+        search(line, |number| async move { Ok(self.numbered(one_from(number)).await?.as_ref().map(number_of)) }).await
     }
 
     /// Returns the task of a line, without its output.
     pub(crate) async fn task_of(self, line: u64) -> Result<Option<Task>, Diagnostic> {
-        Ok(self.numbered(self.first_from(line).await?).await?.filter(|task| number_of(task) == line))
+        self.find(line, false).await
     }
 
-    async fn numbered(self, number: u64) -> Result<Option<Task>, Diagnostic> {
-        let query = JobTasksQuery { id: Some(self.id), ..one_from(number) };
+    /// Returns the task of a line, without its output, but with its input if `inputs` is set.
+    pub(crate) async fn find(self, line: u64, inputs: bool) -> Result<Option<Task>, Diagnostic> {
+        let query = JobTasksQuery { inputs, ..one_from(self.first_from(line).await?) };
+        Ok(self.numbered(query).await?.filter(|task| number_of(task) == line))
+    }
+
+    async fn numbered(self, query: JobTasksQuery) -> Result<Option<Task>, Diagnostic> {
+        let query = JobTasksQuery { id: Some(self.id), ..query };
         Ok(self.cluster.call(jobs::TASKS, self.name, &query).await?.tasks.pop())
     }
 }

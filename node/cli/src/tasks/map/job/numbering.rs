@@ -18,11 +18,11 @@ pub(super) async fn first_from(job: &JobHandle, line: u64) -> Result<u64, Diagno
     lines_of(job).first_from(line).await
 }
 
-/// Returns the tasks of these lines.
-pub(super) async fn tasks_of(job: &JobHandle, lines: &[u64]) -> Result<Vec<Task>, Diagnostic> {
+/// Returns the tasks of these lines, with their inputs if `inputs` is set.
+pub(super) async fn tasks_of(job: &JobHandle, lines: &[u64], inputs: bool) -> Result<Vec<Task>, Diagnostic> {
     let mut tasks = Vec::new();
     for &line in lines {
-        tasks.push(lines_of(job).task_of(line).await?.ok_or_else(|| {
+        tasks.push(lines_of(job).find(line, inputs).await?.ok_or_else(|| {
             Diagnostic::new(Code::Invalid, format!("the job {} has no task for line {line}", job.name)).hint(COUNTING)
         })?);
     }

@@ -50,8 +50,9 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
     let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);
     let handle = JobHandle::new(&job, frame)?;
     let files = FileOptions { send: args.send, ..FileOptions::default() };
-    let numbers = numbers_to_retry(&numbering::tasks_of(&handle, &args.lines).await?, args.lost)?;
-    let send = sent_files::upload_replacements(&files, &numbers, &handle).await?;
+    let named = numbering::tasks_of(&handle, &args.lines, files.is_used()).await?;
+    let numbers = numbers_to_retry(&named, args.lost)?;
+    let send = sent_files::upload_replacements(&files, &named, &handle).await?;
     let wanted = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
     let mut answer = RetriedJob { job, ..RetriedJob::default() };
     let left_out = if args.missing {

@@ -35,16 +35,16 @@ pub(super) async fn warn_of_dependencies(after: &[String], cluster: &Cluster, ou
     }
 }
 
-/// Uploads the files of a retry of the tasks with these numbers, or of the failed tasks. Returns their hashes.
+/// Uploads the files of a retry of the named tasks, or else of the failed tasks. Returns their hashes.
 pub(super) async fn upload_replacements(
     files: &FileOptions,
-    numbers: &[u64],
+    named: &[Task],
     job: &JobHandle,
 ) -> Result<Vec<String>, Diagnostic> {
     if files.send.is_empty() {
         return Ok(Vec::new());
     }
-    let commands = sample(numbers, job).await?;
+    let commands = if named.is_empty() { sample(job).await? } else { named.iter().filter_map(command_of).collect() };
     if commands.is_empty() || !commands.iter().all(ExecPayload::has_workspace) {
         let why = format!("the job {} sends no files, so --send has nothing to replace", job.name);
         return Err(Diagnostic::new(Code::Usage, why).hint("correct the file where the nodes read it, and omit --send"));
@@ -60,16 +60,11 @@ pub(super) async fn upload_replacements(
     files.upload_replacements(sources, &job.name, &job.cluster, &job.output).await
 }
 
-/// Returns the commands of some of the tasks that a retry is for, and at least that of the first task.
-async fn sample(numbers: &[u64], job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
-    let query = || JobTasksQuery { id: Some(job.id), ..with_inputs() };
-    let single = |&number: &u64| JobTasksQuery { from: Some(number), limit: Some(1), ..query() };
-    let queries = match numbers {
-        [] => vec![JobTasksQuery { failed: true, limit: Some(PAGE), ..query() }, single(&1)],
-        numbers => numbers.iter().map(single).collect(),
-    };
+/// Returns the commands of the first failed tasks, and that of the job's first task.
+async fn sample(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
     let mut commands = Vec::new();
-    for query in queries {
+    for (failed, limit) in [(true, PAGE), (false, 1)] {
+        let query = JobTasksQuery { id: Some(job.id), failed, limit: Some(limit), ..with_inputs() };
         let page: JobTasks = job.cluster.call(jobs::TASKS, &job.name, &query).await?;
         commands.extend(page.tasks.iter().filter_map(command_of));
     }
