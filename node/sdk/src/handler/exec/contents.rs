@@ -40,7 +40,7 @@ pub(super) type Archive = (File, Option<SentName>);
 struct SentFile {
     stamp: Stamp,
     change: Change,
-    sha256: Option<[u8; 32]>,
+    sha256: [u8; 32],
 }
 
 /// The mode of a file, its length, and the time of its last write.
@@ -52,20 +52,20 @@ type Change = (u64, [i64; 2]);
 impl Contents {
     /// Fills an empty directory with the files of these archives, and with the directories for the returned paths.
     pub(super) fn unpack(root: &Path, archives: Vec<Archive>, returned: &[Word]) -> io::Result<Self> {
-        let mut unpacker = Unpacker::new(root)?;
+        let names = returned.iter().map(name_of).collect::<io::Result<Vec<_>>>()?;
+        let mut unpacker = Unpacker::new(root, &names)?;
         for (archive, sent) in archives {
             let sent = sent.as_ref();
             unpacker.add(archive, sent.map(|it| Path::new(&it.name.0)), sent.and_then(|it| it.modified_ns))?;
         }
-        let mut unpacked = unpacker.finish()?;
-        let returned = returned.iter().map(|path| prepare(root, path)).collect::<io::Result<Vec<_>>>()?;
-        let names = std::mem::take(&mut unpacked.files).into_keys();
+        let unpacked = unpacker.finish()?;
+        returned.iter().zip(&names).try_for_each(|(path, name)| prepare(root, path, name))?;
         // The files are older than any write of the command, so even a coarse clock shows a change.
-        let sent = names
-            .filter(|name| returned.iter().any(|path| name.starts_with(path)))
-            .map(|name| SentFile::read(&root.join(&name)).map(|file| (name, file)))
+        let hashed = unpacked.files.iter().filter_map(|(name, file)| Some((name, file.sha256?)));
+        let sent = hashed
+            .map(|(name, sha256)| SentFile::read(&root.join(name), sha256).map(|file| (name.clone(), file)))
             .collect::<io::Result<_>>()?;
-        Ok(Self { root: root.to_owned(), sent, returned, top: names_in(root).collect(), unpacked })
+        Ok(Self { root: root.to_owned(), sent, returned: names, top: names_in(root).collect(), unpacked })
     }
 
     pub(super) fn returns_any(&self) -> bool {
@@ -95,28 +95,29 @@ impl Contents {
 }
 
 impl SentFile {
-    fn read(path: &Path) -> io::Result<Self> {
+    fn read(path: &Path, sha256: [u8; 32]) -> io::Result<Self> {
         let found = fs::metadata(path)?;
-        Ok(Self { stamp: stamp_of(&found), change: change_of(&found), sha256: tarball::sha256_of(path) })
+        Ok(Self { stamp: stamp_of(&found), change: change_of(&found), sha256 })
     }
 
     /// A new hard link or a `chmod` to the same mode changes only the inode. So does a write that restores the time,
     /// and only the content tells them apart.
     fn is_unchanged(&self, path: &Path, found: &Metadata) -> bool {
-        let has_same_content = || self.sha256.is_some() && self.sha256 == tarball::sha256_of(path);
+        let has_same_content = || tarball::sha256_of(path) == Some(self.sha256);
         self.stamp == stamp_of(found) && (self.change == change_of(found) || has_same_content())
     }
 }
 
-/// Creates the directory that contains a returned path, and returns the name of the path. A path that ends with `/` is
-/// such a directory itself.
-fn prepare(root: &Path, Word(path): &Word) -> io::Result<PathBuf> {
-    let name = tarball::inner_name(Path::new(path)).ok_or_else(|| {
+fn name_of(Word(returned): &Word) -> io::Result<PathBuf> {
+    tarball::inner_name(Path::new(returned)).ok_or_else(|| {
         io::Error::new(ErrorKind::InvalidData, "a returned path must be relative, and must not contain `..`")
-    })?;
-    let directory = if path.as_bytes().ends_with(b"/") { Some(name.as_path()) } else { name.parent() };
-    directory.map_or(Ok(()), |directory| fs::create_dir_all(root.join(directory)))?;
-    Ok(name)
+    })
+}
+
+/// Creates the directory that contains a returned path. A path that ends with `/` is such a directory itself.
+fn prepare(root: &Path, Word(path): &Word, name: &Path) -> io::Result<()> {
+    let directory = if path.as_bytes().ends_with(b"/") { Some(name) } else { name.parent() };
+    directory.map_or(Ok(()), |directory| fs::create_dir_all(root.join(directory)))
 }
 
 fn stamp_of(file: &Metadata) -> Stamp {

@@ -33,7 +33,7 @@ fn pack_as(mut listing: Listing, root: &Path, name: &str) -> Vec<u8> {
 
 /// Unpacks archives as a node does.
 fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Unpacked> {
-    let mut unpacker = Unpacker::new(root)?;
+    let mut unpacker = Unpacker::new(root, &[])?;
     archives.iter().try_for_each(|archive| unpacker.add(*archive, None, None))?;
     unpacker.finish()
 }

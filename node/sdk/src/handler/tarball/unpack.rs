@@ -14,11 +14,14 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 
 use super::entries::{self, Content, Entry};
+use super::hashing::HashingWriter;
 use super::{EXECUTE_BITS, MODE_BITS, OWNER_BITS, about, close_everywhere, modified_ns, resolution_ns, set_modified};
 
 /// A directory that is being filled.
 pub(crate) struct Unpacker<'a> {
     root: &'a Path,
+    /// The names at or below which files are hashed.
+    hashed: &'a [PathBuf],
     unpacked: Unpacked,
     /// The names at the top that were sent by themselves. They stay when `.` is replaced by a version without them.
     own_names: BTreeSet<OsString>,
@@ -28,8 +31,7 @@ pub(crate) struct Unpacker<'a> {
 
 /// The facts about a directory that is filled.
 pub(crate) struct Unpacked {
-    /// The files, each with the modification time that it had when it was sent.
-    pub(crate) files: BTreeMap<PathBuf, u64>,
+    pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
     /// The names that an archive was meant to replace, but that did not exist.
     pub(crate) additions: Vec<PathBuf>,
     /// The time at which the directory was created, by the clock of its file system.
@@ -38,13 +40,22 @@ pub(crate) struct Unpacked {
     pub(super) allowed: u32,
 }
 
+/// A file as it was sent.
+#[derive(Debug)]
+pub(crate) struct UnpackedFile {
+    modified_ns: u64,
+    /// The hash of its content, if that was asked for.
+    pub(crate) sha256: Option<[u8; 32]>,
+}
+
 impl<'a> Unpacker<'a> {
-    /// Begins to fill a directory that was just created, with all permissions that the umask allows.
-    pub(crate) fn new(root: &'a Path) -> io::Result<Self> {
+    /// Begins to fill a directory that was just created, with all permissions that the umask allows. Hashes the
+    /// files at or below the names in `hashed`.
+    pub(crate) fn new(root: &'a Path, hashed: &'a [PathBuf]) -> io::Result<Self> {
         let found = fs::metadata(root)?;
         let (created_ns, allowed) = (modified_ns(&found), found.mode() & MODE_BITS);
         let unpacked = Unpacked { files: BTreeMap::new(), additions: Vec::new(), created_ns, allowed };
-        Ok(Self { root, unpacked, own_names: BTreeSet::new(), directories: BTreeMap::new() })
+        Ok(Self { root, hashed, unpacked, own_names: BTreeSet::new(), directories: BTreeMap::new() })
     }
 
     /// Adds the files of an archive. `sent_name` is the name of its path, if that is known, and `sent_ns` is the time
@@ -81,14 +92,15 @@ impl<'a> Unpacker<'a> {
     pub(crate) fn finish(self) -> io::Result<Unpacked> {
         let Unpacked { files, created_ns, .. } = &self.unpacked;
         let (step, mut later) = (resolution_ns(*created_ns), *created_ns);
-        let mut times = BTreeMap::from_iter(files.values().chain(self.directories.values()).map(|&time| (time, time)));
+        let sent_times = files.iter().map(|(name, file)| (name, &file.modified_ns)).chain(&self.directories);
+        let mut times = BTreeMap::from_iter(sent_times.clone().map(|(_, &time)| (time, time)));
         for time in times.values_mut().rev() {
             if *time >= later || later == *created_ns {
                 *time = (*time).min(later.saturating_sub(step));
             }
             later = *time;
         }
-        for (name, time) in files.iter().chain(&self.directories) {
+        for (name, time) in sent_times {
             set_modified(&self.root.join(name), times[time]).map_err(about(name))?;
         }
         Ok(self.unpacked)
@@ -148,12 +160,19 @@ impl<'a> Unpacker<'a> {
             }
             File::create_new(&path)
         })?;
-        content.copy_to(&mut file)?;
+        let sha256 = if self.hashed.iter().any(|hashed| name.starts_with(hashed)) {
+            let mut out = HashingWriter::new(&mut file);
+            content.copy_to(&mut out)?;
+            Some(out.finish())
+        } else {
+            content.copy_to(&mut file)?;
+            None
+        };
         let time_ns = time_ns.map_or_else(|| file.metadata().map(|found| modified_ns(&found)), Ok)?;
         if mode & EXECUTE_BITS != 0 {
             close_everywhere(file, &path)?;
         }
-        self.unpacked.files.insert(name, time_ns);
+        self.unpacked.files.insert(name, UnpackedFile { modified_ns: time_ns, sha256 });
         fs::set_permissions(path, Permissions::from_mode(mode))
     }
 }
