@@ -250,6 +250,8 @@ fn a_retry_replaces_only_files_that_its_job_sends() {
     laptop.run(&cluster, "map --job shared --retries 0 --input lines -- false", &[]);
     let refused = laptop.run(&cluster, "job retry shared --send src", &[]);
     assert!(!refused.status.success() && err(&refused).contains("sends no files"), "{}", err(&refused));
+    assert!(!err(&refused).contains("replaces nothing"), "{}", err(&refused));
+    assert!(err(&laptop.run(&cluster, "job retry shared 1 --send src", &[])).contains("sends no files"));
 
     laptop.ok(&cluster, "map --job j --input lines --send src -- sh -c", &["cat src/s"]);
     assert!(laptop.ok(&cluster, "job get j", &[]).contains("`src` (first line)"));

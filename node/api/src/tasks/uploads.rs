@@ -120,3 +120,10 @@ pub fn named_in(kind: &str, payload: &[u8]) -> Result<Vec<UploadHash>, Diagnosti
     let command = (kind == EXEC).then(|| serde_json::from_slice::<Command>(payload).ok()).flatten();
     command.iter().flat_map(|command| &command.send).map(|text| hash(text)).collect()
 }
+
+/// Returns the refusal of a retry that sends files to a job whose commands have no private directories.
+#[must_use]
+pub fn nothing_to_replace(job: &str) -> Diagnostic {
+    Diagnostic::new(Code::Usage, format!("the job {job} sends no files, so a retry has none to replace"))
+        .hint("correct the file where the nodes read it, and retry without sending it")
+}

@@ -3,6 +3,7 @@
 pub(super) mod answer;
 mod members;
 mod outputs;
+mod sent_files;
 mod upload;
 mod usage;
 
@@ -75,6 +76,10 @@ async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<Retr
         uploads: send.iter().map(|hash| api::tasks::uploads::hash(hash)).collect::<Result<_, _>>()?,
     };
     let job = NamedJob::new(&state, &headers, name, id);
+    // The first request of a retry is checked for all its portions.
+    if !wanted.uploads.is_empty() && after.unwrap_or(0) == 0 {
+        Box::pin(sent_files::check_retry(&job, wanted.numbers.as_ref(), &state.client(&headers))).await?;
+    }
     let (retried, next) = match after {
         Some(after) => job.answer(job.calls.retry_portion(&wanted, after)).await.map(|it| (it.count, it.next))?,
         None => (job.answer(job.calls.retry(&wanted)).await?, None),

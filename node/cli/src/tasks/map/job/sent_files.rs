@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use api::client::Cluster;
-use api::diagnostic::{Code, Diagnostic};
+use api::diagnostic::Diagnostic;
 use api::tasks::jobs::{self, JobTasksQuery};
+use api::tasks::uploads::nothing_to_replace;
 use api::text::{listed, quoted};
 use api::types::{JobTasks, Task};
 use sdk::handler::exec::ExecPayload;
@@ -45,14 +46,15 @@ pub(super) async fn upload_replacements(
         return Ok(Vec::new());
     }
     let commands = if named.is_empty() { sample(job).await? } else { named.iter().filter_map(command_of).collect() };
-    if commands.is_empty() || !commands.iter().all(ExecPayload::has_workspace) {
-        let why = format!("the job {} sends no files, so --send has nothing to replace", job.name);
-        return Err(Diagnostic::new(Code::Usage, why).hint("correct the file where the nodes read it, and omit --send"));
+    let are_private = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
+    // The nodes refuse this themselves, except those of release 0.10.0.
+    if !are_private && !files.check(&job.cluster).await? {
+        return Err(nothing_to_replace(&job.name));
     }
     let names = commands.iter().flat_map(|command| &command.send_names);
     let names = BTreeSet::from_iter(names.filter_map(|sent| tarball::inner_name(Path::new(&sent.name.0))));
     let sources = files.send.iter().map(|path| source_of(path, &names)).collect::<Result<Vec<_>, _>>()?;
-    if commands.iter().all(|command| command.send.len() == command.send_names.len()) {
+    if are_private && commands.iter().all(|command| command.send.len() == command.send_names.len()) {
         for source in sources.iter().filter(|source| !overlaps(&source.name(), &names)) {
             job.output.warning(&replaces_nothing(source, &commands[0]));
         }

@@ -1,0 +1,60 @@
+//! The check of a retry that sends files.
+//!
+//! A command that receives files runs in a private directory, which is removed afterwards. So a command that was
+//! written for a shared directory would succeed, and lose its results.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::tasks::uploads::nothing_to_replace;
+use protocol::TaskId;
+use protocol::state::{MemberFilter, MemberRange, MemberView, TaskPart, TaskStage};
+use sdk::client::Client;
+use sdk::handler::exec::ExecPayload;
+use sdk::tasks::details;
+
+use super::NamedJob;
+use crate::http::server::routes::Answer;
+use crate::http::tasks::task::LIST_MAX;
+
+/// Refuses the files of a retry unless its commands already have private directories. `numbers` are the members to
+/// retry, or `None` for those without a result.
+pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>, client: &Client) -> Answer<()> {
+    let mut tasks = retried_tasks(job, numbers).await?;
+    if tasks.is_empty() {
+        tasks = retried_tasks(job, Some(&BTreeSet::from([1]))).await?;
+    }
+    let (mut rest, mut has_commands) = (&tasks[..], false);
+    while !rest.is_empty() {
+        let found = job.answer(details::page(client, rest, TaskPart::Input)).await?;
+        rest = &rest[found.len()..];
+        let specs = found.iter().flatten().map(|task| &task.definition.spec);
+        for command in specs.filter_map(|spec| ExecPayload::of_task(&spec.kind, &spec.payload)) {
+            if !command.has_workspace() {
+                return Err(nothing_to_replace(job.calls.name()));
+            }
+            has_commands = true;
+        }
+    }
+    if has_commands { Ok(()) } else { Err(nothing_to_replace(job.calls.name())) }
+}
+
+async fn retried_tasks(job: &NamedJob, numbers: Option<&BTreeSet<u64>>) -> Answer<Vec<TaskId>> {
+    let is_retried = |member: &&MemberView| match numbers {
+        Some(numbers) => numbers.contains(&member.number),
+        None => member.task.state.stage().is_final() && member.task.state.stage() != TaskStage::Done,
+    };
+    let next_from = |from: u64| numbers.map_or(Some(from), |numbers| numbers.range(from..).next().copied());
+    // No filter selects the cancelled members.
+    let are_all_dead = numbers.is_none() && job.answer(job.calls.status()).await?.counts.cancelled == 0;
+    let filter = if are_all_dead { MemberFilter::Dead } else { MemberFilter::All };
+    let (mut tasks, mut next) = (Vec::new(), next_from(1));
+    while let Some(from) = next {
+        let mut range = MemberRange::new(from, LIST_MAX, filter);
+        range.with_outputs = false;
+        let page = job.answer(job.calls.members(range, Duration::ZERO)).await?;
+        tasks.extend(page.members.iter().filter(is_retried).map(|member| member.task.id));
+        next = page.next.and_then(next_from);
+    }
+    Ok(tasks)
+}
