@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::types::{Schedule, TaskEventKind, TaskState};
 use protocol::state::Upload;
@@ -35,7 +35,16 @@ impl Laptop {
         fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
 
-    fn read(&self, name: &str) -> String {
+    /// Waits until a new file is newer than all existing ones, so that a coarse clock decides nothing.
+    pub(super) fn await_later_time(&self) {
+        let now = || tempfile::tempfile_in(self.1.path()).unwrap().metadata().unwrap().modified().unwrap();
+        let begin = SystemTime::now();
+        while now() <= begin {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
@@ -342,4 +351,54 @@ fn a_file_whose_inode_alone_has_changed_does_not_revert_an_edit() {
     laptop.write("d/b", "edited");
     laptop.ok(&cluster, "job attach j", &[]);
     assert_eq!(["d/a", "d/b", "d/c"].map(|name| laptop.read(name)), ["edited", "edited", "new"]);
+}
+
+#[test]
+fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("d/edited", "old"), ("d/plain", "old"), ("lines", "1\n")]));
+    let script = "for f in edited plain created; do printf new > d/$f; done";
+    laptop.ok(&cluster, "map --job j --detach --input lines --send d --return d -- sh -c", &[script]);
+    laptop.await_later_time();
+    laptop.write("d/edited", "mine");
+    laptop.write("d/created", "mine too");
+    let said = err(&laptop.run(&cluster, "job attach j", &[]));
+    assert!(said.contains("saved as `.tenure-replaced/1/d/created`, `.tenure-replaced/1/d/edited`"), "{said}");
+    assert!(said.contains("replaced 1 local file: `d/plain`") && !said.contains("dated before"), "{said}");
+    let names = ["d/edited", ".tenure-replaced/1/d/edited", ".tenure-replaced/1/d/created"];
+    assert_eq!(names.map(|name| laptop.read(name)), ["new", "mine", "mine too"]);
+}
+
+#[test]
+fn a_result_is_older_than_an_edit_of_a_source_in_another_directory() {
+    let (cluster, laptop, other) = (one_node(), Laptop::with(&[]), Laptop::with(&[("in", "old")]));
+    let source = other.path("in").display().to_string();
+    let task = laptop.ok(&cluster, "submit exec --return out --send", &[&source, "--", "cp", "in", "out"]);
+    other.await_later_time();
+    other.write("in", "edited");
+    let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
+    assert!(said.contains("in` has changed since the files were sent"), "{said}");
+    let times = [laptop.path("out"), other.path("in")].map(|path| path.metadata().unwrap().modified().unwrap());
+    assert!(times[0] < times[1], "{times:?}");
+}
+
+#[test]
+fn a_link_that_would_have_changed_the_result_is_named() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("v", "old")]));
+    symlink("v", laptop.path("current")).unwrap();
+    let said = |script: &str| err(&laptop.run(&cluster, "run -n --send . --return . -- sh -c", &[script]));
+    assert_eq!(said("cat current > out"), "");
+    let split = said("echo new > v");
+    assert!(split.contains("change to `v` did not reach `current`"), "{split}");
+    let replaced = said("echo newer > current");
+    assert!(replaced.contains("replaced 1 symbolic link, instead of writing to the target: `current`"), "{replaced}");
+}
+
+#[test]
+fn a_retry_names_the_changes_of_an_earlier_run_that_it_leaves_in_place() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("f", "good"), ("s", "echo broken > f"), ("lines", "f\n")]));
+    laptop.ok(&cluster, "map --job j --input lines --send s --send {} --return {} -- sh s", &[]);
+    laptop.write("s", "true");
+    laptop.ok(&cluster, "job retry j 1 --send s", &[]);
+    let said = err(&laptop.run(&cluster, "job attach j", &[]));
+    assert!(said.contains("the earlier run's version stays: `f`"), "{said}");
 }

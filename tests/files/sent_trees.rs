@@ -1,4 +1,5 @@
 //! A property of `--send` and `--return`: after any edits, make does the same in the cluster as on this machine.
+//! That includes edits between sending the files and fetching the results, none of which is lost.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -34,14 +35,13 @@ fn make_builds_the_same_files_in_the_cluster_as_locally() {
     for seed in 0..4 {
         let mut twins = Twins::new(seed);
         for round in 0..8 {
-            let printed = match twins.random.random_range(0..3) {
-                0 => twins.run(&cluster, false),
-                1 => twins.run(&cluster, true),
-                _ => twins.retry(&cluster, &format!("j{seed}-{round}")),
+            let (printed, local) = match twins.random.random_range(0..4) {
+                0 => (twins.run(&cluster, false), twins.make_locally()),
+                1 => (twins.run(&cluster, true), twins.make_locally()),
+                2 => (twins.retry(&cluster, &format!("j{seed}-{round}")), twins.make_locally()),
+                _ => twins.edit_meanwhile(&cluster),
             };
-            let local = Command::new("make").arg("-s").current_dir(twins.local.path("")).output().unwrap();
-            assert!(local.status.success(), "{}", err(&local));
-            assert_eq!(printed, out(&local).trim_end(), "the built targets of seed {seed}, round {round}");
+            assert_eq!(printed, local, "the built targets of seed {seed}, round {round}");
             assert_eq!(files_of(&twins.sent.path("")), files_of(&twins.local.path("")), "seed {seed}, round {round}");
         }
     }
@@ -59,6 +59,38 @@ impl Twins {
         let first = format!("{targets}/.keep");
         let files = [("Makefile", &*makefile), ("settings", "0"), ("src/main", "main"), (&*first, "")];
         Self { local: Laptop::with(&files), sent: Laptop::with(&files), targets, random: StdRng::seed_from_u64(seed) }
+    }
+
+    /// Builds the local copy, and returns the targets that make has built.
+    fn make_locally(&self) -> String {
+        let made = Command::new("make").arg("-s").current_dir(self.local.path("")).output().unwrap();
+        assert!(made.status.success(), "{}", err(&made));
+        out(&made).trim_end().to_owned()
+    }
+
+    /// Builds both copies, and edits them before the cluster's results are fetched. Then builds them again, and returns
+    /// the targets that this has built in the cluster and locally.
+    fn edit_meanwhile(&mut self, cluster: &TestCluster) -> (String, String) {
+        self.edit(true);
+        // This edit makes sure that the report is returned.
+        let settings = self.random.random::<u64>().to_string();
+        [&self.local, &self.sent].iter().for_each(|copy| copy.write("settings", &settings));
+        self.local.await_later_time();
+        let task = self.sent.ok(cluster, "submit exec --send . --return . -- make -s", &[]);
+        let built = self.make_locally();
+        self.edit(false);
+        let is_overwritten = self.random.random();
+        if is_overwritten {
+            self.sent.write("report", "by hand");
+        }
+        let fetched = self.sent.run(cluster, "task wait --fetch", &[&task]);
+        assert_eq!(out(&fetched).trim_end(), built, "{}", err(&fetched));
+        assert_eq!(err(&fetched).contains(".tenure-replaced"), is_overwritten, "{}", err(&fetched));
+        if is_overwritten {
+            assert_eq!(self.sent.read(".tenure-replaced/1/report"), "by hand");
+            fs::remove_dir_all(self.sent.path(".tenure-replaced")).unwrap();
+        }
+        (self.sent.ok(cluster, "run -n --send . --return . -- make -s", &[]), self.make_locally())
     }
 
     /// Edits the project, and builds it with `tenure run`, either as `.` or with a flag for each of its parts.
@@ -89,7 +121,7 @@ impl Twins {
 
     /// Changes up to four files in both copies: only sources, or else any files.
     fn edit(&mut self, is_anywhere: bool) {
-        self.await_later_time();
+        self.local.await_later_time();
         for _ in 0..self.random.random_range(0..5) {
             let name = ["a", "z", "lib/m", "lib/deep/ü", "lib/deep/z"][self.random.random_range(0..5)];
             let (source, text) = (format!("src/{name}"), self.random.random_range(0..10).to_string());
@@ -113,16 +145,7 @@ impl Twins {
                 }
             }
         }
-        self.await_later_time();
-    }
-
-    /// Waits until a new file is newer than all existing ones, so that a coarse clock decides nothing.
-    fn await_later_time(&self) {
-        let now = || tempfile::tempfile_in(self.local.path("..")).unwrap().metadata().unwrap().modified().unwrap();
-        let begin = SystemTime::now();
-        while now() <= begin {
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        self.local.await_later_time();
     }
 }
 

@@ -6,6 +6,7 @@
 //!   arrive.
 //! * A file of an archive that has a receipt is written again only if it is missing, or if another job has replaced
 //!   it. So no edit is reverted. A file that stays although it differs is counted in a warning.
+//! * A file that has changed since it was sent or fetched is replaced only after it has got a backup.
 //! * Each file whose content is replaced is counted in a message, which is printed when this is dropped.
 
 use std::cell::OnceCell;
@@ -15,9 +16,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use api::text::counted;
-use sdk::handler::tarball::{Staging, sha256_of};
+use sdk::handler::tarball::{StagedFile, Staging, modified_ns, sha256_of, short_hash};
 use sdk::handler::word::Word;
 
+use super::dating::Dating;
 use super::receipts::{Receipt, Receipts, ReceivedFile};
 use crate::shell::output::Output;
 use crate::tasks::sending::shown;
@@ -36,6 +38,14 @@ pub(super) struct Destination {
     clashes: Names,
     replaced: Names,
     edited: Names,
+    backups: Names,
+    /// The symbolic links that have become files.
+    links: Names,
+    /// The files of a line's earlier run that its retry has not returned.
+    leftovers: Names,
+    dating: Dating,
+    /// The first changed file before which returned files were dated.
+    dated_before: Option<PathBuf>,
     /// The hashes of the names and contents that other jobs have returned. They are read when a file differs.
     of_other_jobs: OnceCell<HashSet<u64>>,
 }
@@ -86,6 +96,11 @@ impl Destination {
             clashes: Names::default(),
             replaced: Names::default(),
             edited: Names::default(),
+            backups: Names::default(),
+            links: Names::default(),
+            leftovers: Names::default(),
+            dating: Dating::default(),
+            dated_before: None,
             of_other_jobs: OnceCell::new(),
         }
     }
@@ -117,26 +132,71 @@ impl Destination {
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
-            let own = Writer { line: origin.line, content: beginning(staged.sha256) };
+            let own = Writer { line: origin.line, content: short_hash(staged.sha256) };
             let action = self.action_for(&staged.name, own, is_received);
             let (is_clash, is_written) = (self.note_clash(&staged.name, own), action == Action::Write);
             self.note_edit(&staged.name, action);
             if is_written {
-                wanted.push((staged, !is_clash && staging.would_change(staged)));
+                wanted.push((staged, is_clash));
             }
             files.push(ReceivedFile { name: Word(staged.name.clone().into()), content: own.content, is_written });
         }
-        staging.commit(&Vec::from_iter(wanted.iter().map(|(staged, _)| *staged)))?;
-        for (staged, _) in wanted.iter().filter(|(_, is_changed)| *is_changed) {
-            self.replaced.add(self.hasher.hash_one(staged.name.as_path()), &staged.name);
-        }
+        self.write(staging, &wanted)?;
         let receipt = Receipt { archive: origin.archive.clone(), line: origin.line, files };
+        self.note_leftovers(&receipt);
         self.note_written(&receipt);
         if let Some(Err(error)) = self.receipts.as_mut().map(|all| all.add(&receipt)) {
             self.receipts = None;
             self.note_no_receipts(&error);
         }
         Ok(())
+    }
+
+    /// Writes files, and notes what they replace. Each comes with true if another line has returned another version.
+    fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
+        let is_result = |name: &Path| self.writers.contains_key(&self.hasher.hash_one(name));
+        let date = self.dating.of(staging, &self.root, is_result);
+        let (mut links, mut replaced) = (Vec::new(), Vec::new());
+        for &(file, is_clash) in files {
+            if self.root.join(&file.name).is_symlink() {
+                links.push(file.name.as_path());
+            } else if staging.would_change(file) {
+                if self.has_local_change(staging, file) {
+                    let backup = staging.back_up(file)?;
+                    self.backups.add(self.hasher.hash_one(&backup), &backup);
+                } else if !is_clash {
+                    replaced.push(file.name.as_path());
+                }
+            }
+        }
+        staging.commit(&Vec::from_iter(files.iter().map(|(file, _)| *file)), date.time_ns)?;
+        links.into_iter().for_each(|name| self.links.add(self.hasher.hash_one(name), name));
+        replaced.into_iter().for_each(|name| self.replaced.add(self.hasher.hash_one(name), name));
+        if !files.is_empty() && self.dated_before.is_none() {
+            self.dated_before = date.before;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the local version of a file came after the sending or after a fetch, and not from a job.
+    fn has_local_change(&self, staging: &Staging, file: &StagedFile) -> bool {
+        let (name, path) = (file.name.as_path(), self.root.join(&file.name));
+        let Some(local) = path.metadata().ok().filter(|found| found.is_file()) else { return false };
+        let known = [file.sent_version(), self.writers.get(&self.hasher.hash_one(name)).map(|writer| writer.content)];
+        let is_known = |content: u64| known.contains(&Some(content)) || self.is_of_other_job(name, content);
+        (known != [None, None] || staging.is_newer_than_sent(name, modified_ns(&local)))
+            && !sha256_of(&path).map(short_hash).is_some_and(is_known)
+    }
+
+    /// Notes the files that an earlier run of a line has written, and that its new archive does not replace.
+    fn note_leftovers(&mut self, new: &Receipt) {
+        let Some(earlier) = self.receipts.as_ref().and_then(|all| all.last_of(new.line)) else { return };
+        let returned = HashSet::<&Path>::from_iter(new.files.iter().map(ReceivedFile::name));
+        for file in earlier.files.iter().filter(|file| file.is_written && !returned.contains(file.name())) {
+            if sha256_of(&self.root.join(file.name())).map(short_hash) == Some(file.content) {
+                self.leftovers.add(self.hasher.hash_one(file.name()), file.name());
+            }
+        }
     }
 
     /// Removes the drafts of killed processes, and reads the receipts.
@@ -163,7 +223,7 @@ impl Destination {
             Some(writer) if writer.line > own.line => Action::Skip,
             Some(writer) if writer.line < own.line => Action::Write,
             _ if !is_received => Action::Write,
-            _ => match sha256_of(&path).map(beginning) {
+            _ => match sha256_of(&path).map(short_hash) {
                 Some(content) if content == own.content => Action::Skip,
                 Some(content) if self.is_of_other_job(name, content) => Action::Write,
                 _ => Action::KeepEdit,
@@ -227,6 +287,27 @@ impl Drop for Destination {
         if let Some((count, names)) = self.replaced.summary("local file") {
             self.output.note(format!("returned files have replaced {count}: {names}"));
         }
+        if let Some((count, names)) = self.backups.summary("local file") {
+            self.output.warning(&format!(
+                "returned files have replaced {count} that had changed in the meantime; the local content is saved \
+                 as {names}"
+            ));
+        }
+        if let Some((count, names)) = self.links.summary("symbolic link") {
+            self.output
+                .warning(&format!("returned files have replaced {count}, instead of writing to the target: {names}"));
+        }
+        if let Some((count, names)) = self.leftovers.summary("file") {
+            self.output.warning(&format!(
+                "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
+            ));
+        }
+        if let Some(name) = &self.dated_before {
+            self.output.note(format!(
+                "`{}` has changed since the files were sent, so the returned files are dated before that change",
+                shown(name)
+            ));
+        }
         if let Some((count, names)) = self.clashes.summary("file") {
             self.output.warning(&format!(
                 "several lines return different versions of {count}, and only the last line's is kept: {names}; use a \
@@ -249,11 +330,6 @@ impl Names {
         let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
         (self.count > 0).then(|| (counted(self.count, noun), self.first.join(", ") + more))
     }
-}
-
-/// Returns the part of a hash that a receipt keeps.
-fn beginning(sha256: [u8; 32]) -> u64 {
-    u64::from_le_bytes(std::array::from_fn(|index| sha256[index]))
 }
 
 /// Maximum number of names whose lines are remembered, because a run may be endless. For further names, the file that

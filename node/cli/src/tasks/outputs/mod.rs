@@ -8,6 +8,7 @@
 mod absences;
 mod command_output;
 mod copied;
+mod dating;
 mod destination;
 mod earlier_files;
 pub(crate) mod erase;

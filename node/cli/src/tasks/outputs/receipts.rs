@@ -23,6 +23,8 @@ pub(super) struct Receipts {
     file: File,
     /// The position of the last receipt of each archive, by the hash of the archive's text.
     positions: HashMap<u64, Range<u64>>,
+    /// The position of the last receipt of each line.
+    lines: HashMap<u64, Range<u64>>,
     hasher: RandomState,
     /// Its stem stands for the directory, and its extension for the job.
     path: PathBuf,
@@ -69,18 +71,19 @@ impl Receipts {
         let file = File::options().read(true).append(true).create(true).open(path).map_err(unwritable(path))?;
         // This only delays the removal.
         let _ = file.set_modified(SystemTime::now());
-        let (mut positions, hasher, mut start) = (HashMap::new(), RandomState::new(), 0);
+        let (mut positions, mut lines, hasher, mut start) = (HashMap::new(), HashMap::new(), RandomState::new(), 0);
         for text in BufReader::new(&file).split(b'\n') {
             let text = text?;
             let end = start + text.len() as u64;
             // A process may have been killed in the middle of a line.
             if let Ok(receipt) = serde_json::from_slice::<Receipt>(&text) {
                 positions.insert(hasher.hash_one(receipt.archive.as_str()), start..end);
+                lines.insert(receipt.line, start..end);
                 visit(&receipt);
             }
             start = end + 1;
         }
-        Ok(Self { file, positions, hasher, path: path.to_owned() })
+        Ok(Self { file, positions, lines, hasher, path: path.to_owned() })
     }
 
     /// Passes the receipts of the other jobs in the same directory to `visit`, as far as they can be read.
@@ -103,7 +106,15 @@ impl Receipts {
 
     /// Returns the receipt of an archive.
     pub(super) fn find(&self, archive: &str) -> Option<Receipt> {
-        let position = self.positions.get(&self.hasher.hash_one(archive))?;
+        self.read(self.positions.get(&self.hasher.hash_one(archive))?)
+    }
+
+    /// Returns the last receipt of a line.
+    pub(super) fn last_of(&self, line: u64) -> Option<Receipt> {
+        self.read(self.lines.get(&line)?)
+    }
+
+    fn read(&self, position: &Range<u64>) -> Option<Receipt> {
         let mut text = vec![0; (position.end - position.start) as usize];
         self.file.read_exact_at(&mut text, position.start).ok()?;
         serde_json::from_slice(&text).ok()
@@ -114,7 +125,9 @@ impl Receipts {
         serde_json::to_writer(&mut text, receipt)?;
         self.file.write_all(&text).map_err(unwritable(Path::new("tenure/receipts")))?;
         let end = self.file.stream_position()?;
-        self.positions.insert(self.hasher.hash_one(receipt.archive.as_str()), end - text.len() as u64..end);
+        let position = end - text.len() as u64..end;
+        self.positions.insert(self.hasher.hash_one(receipt.archive.as_str()), position.clone());
+        self.lines.insert(receipt.line, position);
         Ok(())
     }
 }

@@ -148,7 +148,8 @@ impl SentPath {
     pub(super) fn sent_name(&self) -> SentName {
         let name = Some(self.source.name()).filter(|name| !name.as_os_str().is_empty());
         let modified_ns = if let Times::Input(time) = self.times { Some(time) } else { None };
-        SentName::new(Word(name.map_or_else(|| ".".into(), Into::into)), modified_ns)
+        let source = self.source.other_name.is_some().then(|| self.source.path.clone());
+        SentName::new(Word(name.map_or_else(|| ".".into(), Into::into)), modified_ns, source)
     }
 }
 

@@ -12,12 +12,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use api::escaping;
 
 use super::SentName;
 use crate::handler::outputs::FILE_MAX;
-use crate::handler::tarball::{self, Listing, Unpacked, Unpacker};
+use crate::handler::tarball::{self, Label, Listing, Unpacked, Unpacker};
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
@@ -30,7 +31,9 @@ pub(super) struct Contents {
     sent: HashMap<PathBuf, SentFile>,
     /// The names in the directory itself.
     top: BTreeSet<OsString>,
-    pub(super) unpacked: Unpacked,
+    /// The state of each name in a link group.
+    linked: HashMap<PathBuf, Option<Stamp>>,
+    pub(super) unpacked: Arc<Unpacked>,
 }
 
 /// An upload, with its name if the command has one for it.
@@ -55,17 +58,18 @@ impl Contents {
         let names = returned.iter().map(name_of).collect::<io::Result<Vec<_>>>()?;
         let mut unpacker = Unpacker::new(root, &names)?;
         for (archive, sent) in archives {
-            let sent = sent.as_ref();
-            unpacker.add(archive, sent.map(|it| Path::new(&it.name.0)), sent.and_then(|it| it.modified_ns))?;
+            unpacker.add(archive, sent.as_ref().map(label_of).unwrap_or_default())?;
         }
-        let unpacked = unpacker.finish()?;
+        let unpacked = Arc::new(unpacker.finish()?);
         returned.iter().zip(&names).try_for_each(|(path, name)| prepare(root, path, name))?;
         // The files are older than any write of the command, so even a coarse clock shows a change.
         let hashed = unpacked.files.iter().filter_map(|(name, file)| Some((name, file.sha256?)));
         let sent = hashed
             .map(|(name, sha256)| SentFile::read(&root.join(name), sha256).map(|file| (name.clone(), file)))
             .collect::<io::Result<_>>()?;
-        Ok(Self { root: root.to_owned(), sent, returned: names, top: names_in(root).collect(), unpacked })
+        let linked =
+            unpacked.link_groups.iter().flatten().map(|name| (name.clone(), stamp_at(&root.join(name)))).collect();
+        Ok(Self { root: root.to_owned(), sent, linked, returned: names, top: names_in(root).collect(), unpacked })
     }
 
     pub(super) fn returns_any(&self) -> bool {
@@ -77,7 +81,7 @@ impl Contents {
         let is_unchanged = |name: &Path, found: &Metadata| {
             self.sent.get(name).is_some_and(|sent| sent.is_unchanged(&self.root.join(name), found))
         };
-        let mut listing = Listing::new(FILE_MAX).returned_from(&self.unpacked);
+        let mut listing = Listing::new(FILE_MAX).returned_from(self.unpacked.clone());
         for path in &self.returned {
             let is_left_out = |name: &Path, found: &Metadata| {
                 is_unchanged(name, found) || (name != path && name.file_name().is_some_and(is_cache))
@@ -85,6 +89,16 @@ impl Contents {
             listing.add_except(&self.root.join(path), path, &is_left_out).map_err(|error| failure(path, &error))?;
         }
         Ok(listing)
+    }
+
+    /// Returns a name that the command has changed, and one that it has not, although a link joins them on the client.
+    pub(super) fn first_split_link(&self) -> Option<(&Path, &Path)> {
+        let is_changed = |name: &Path| self.linked[name] != stamp_at(&self.root.join(name));
+        self.unpacked.link_groups.iter().find_map(|group| {
+            let (changed, unchanged): (Vec<&Path>, Vec<&Path>) =
+                group.iter().map(PathBuf::as_path).partition(|name| is_changed(name));
+            changed.first().copied().zip(unchanged.first().copied())
+        })
     }
 
     /// Returns a name that the command has added to the directory.
@@ -108,6 +122,10 @@ impl SentFile {
     }
 }
 
+fn label_of(sent: &SentName) -> Label<'_> {
+    Label { name: Some(Path::new(&sent.name.0)), source: sent.source.as_ref(), modified_ns: sent.modified_ns }
+}
+
 fn name_of(Word(returned): &Word) -> io::Result<PathBuf> {
     tarball::inner_name(Path::new(returned)).ok_or_else(|| {
         io::Error::new(ErrorKind::InvalidData, "a returned path must be relative, and must not contain `..`")
@@ -122,6 +140,10 @@ fn prepare(root: &Path, Word(path): &Word, name: &Path) -> io::Result<()> {
 
 fn stamp_of(file: &Metadata) -> Stamp {
     (file.mode(), file.len(), [file.mtime(), file.mtime_nsec()])
+}
+
+fn stamp_at(path: &Path) -> Option<Stamp> {
+    fs::metadata(path).ok().as_ref().map(stamp_of)
 }
 
 fn change_of(file: &Metadata) -> Change {

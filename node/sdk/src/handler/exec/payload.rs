@@ -84,13 +84,16 @@ pub struct SentName {
     /// of a file depends only on its name, its mode and its content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modified_ns: Option<u64>,
+    /// The path on the client, if it differs from the name. The client looks there for edits when it fetches the results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Word>,
 }
 
 impl SentName {
-    /// Joins the name and the time.
+    /// Joins the name, the time and the source.
     #[must_use]
-    pub fn new(name: Word, modified_ns: Option<u64>) -> Self {
-        Self { name, modified_ns }
+    pub fn new(name: Word, modified_ns: Option<u64>, source: Option<Word>) -> Self {
+        Self { name, modified_ns, source }
     }
 }
 

@@ -8,6 +8,7 @@
 //! * A node that has no room for the files declines the attempt.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Weak};
 
@@ -68,7 +69,7 @@ impl Workspaces {
         let created = spawn_blocking(move || workspaces.create(archives, &returned)).await?;
         let workspace = created.map_err(|error| failure(&error, store))?;
         if let Some(name) = workspace.contents.unpacked.additions.first() {
-            let name = escaping::line(&name.to_string_lossy()).to_string();
+            let name = shown(name);
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
         let folder = Some(Word(workspace.contents.root.clone().into()));
@@ -96,7 +97,7 @@ impl Workspaces {
 
 impl Workspace {
     /// Stores the files that a command returns in one archive, and adds that to its result. Warns if the command has
-    /// created a file, but neither returns nor prints anything.
+    /// created a file, but neither returns nor prints anything, or if it has changed only one name of a linked file.
     pub(super) async fn finish(
         &self,
         printed: Printed,
@@ -117,19 +118,18 @@ impl Workspace {
         store: Option<&Arc<OutputStore>>,
         cx: &TaskCx,
     ) -> Result<Option<OutputFile>, TaskError> {
-        if !is_silent && !self.contents.returns_any() {
+        if !is_silent && !self.contents.returns_any() && self.contents.unpacked.link_groups.is_empty() {
             return Ok(None);
         }
         let contents = self.contents.clone();
-        let (listing, discarded) = spawn_blocking(move || {
+        let (listing, warning) = spawn_blocking(move || {
             let listing = contents.list_returned()?;
-            let discarded = (is_silent && !listing.has_files()).then(|| contents.first_new_name()).flatten();
-            Ok::<_, TaskError>((listing, discarded))
+            let warning = warning_about(&contents, is_silent && !listing.has_files());
+            Ok::<_, TaskError>((listing, warning))
         })
         .await??;
-        if let Some(name) = discarded {
-            let name = escaping::line(&name.to_string_lossy()).to_string();
-            warn(&format!("the command has created `{name}`, which is deleted; --return brings it back"), cx).await;
+        if let Some(text) = warning {
+            warn(&text, cx).await;
         }
         if !self.contents.returns_any() {
             return Ok(None);
@@ -137,6 +137,21 @@ impl Workspace {
         let store = store.ok_or_else(|| TaskError::fatal("this worker cannot return files"))?;
         Spool::of_attempt(store, cx, Stream::Returned).fill(move |out| listing.write(out)).await.map(Some)
     }
+}
+
+/// Returns the warning about the directory of a command that has succeeded. `has_no_result` is true if the command
+/// neither prints nor returns anything.
+fn warning_about(contents: &Contents, has_no_result: bool) -> Option<String> {
+    if let Some(name) = has_no_result.then(|| contents.first_new_name()).flatten() {
+        return Some(format!("the command has created `{}`, which is deleted; --return brings it back", shown(name)));
+    }
+    let (changed, unchanged) = contents.first_split_link()?;
+    let (changed, unchanged) = (shown(changed), shown(unchanged));
+    Some(format!("links are sent as copies, so the command's change to `{changed}` did not reach `{unchanged}`"))
+}
+
+fn shown(name: impl AsRef<OsStr>) -> String {
+    escaping::line(&name.as_ref().to_string_lossy()).to_string()
 }
 
 /// Returns the error of an attempt whose working directory cannot be filled. Reports a lack of room to the store.

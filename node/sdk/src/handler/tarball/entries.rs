@@ -32,8 +32,11 @@ pub(super) struct Content<'a> {
     bytes: u64,
 }
 
-/// Passes each entry to `visit`, and adds the name of the entry to any error.
-pub(super) fn for_each(archive: impl Read, mut visit: impl FnMut(Entry<'_>) -> io::Result<()>) -> io::Result<()> {
+/// Passes each entry to `visit`, and adds the name of the entry to any error. Returns the unread rest.
+pub(super) fn for_each<R: Read>(
+    archive: R,
+    mut visit: impl FnMut(Entry<'_>) -> io::Result<()>,
+) -> io::Result<BufReader<R>> {
     let (allowance, mut count) = (Cell::new(HEADERS_MAX), 0);
     let mut archive = Archive::new(Metered { inner: BufReader::with_capacity(READ_BYTES, archive), left: &allowance });
     for (number, entry) in archive.entries()?.enumerate() {
@@ -64,7 +67,7 @@ pub(super) fn for_each(archive: impl Read, mut visit: impl FnMut(Entry<'_>) -> i
         }
         allowance.set(HEADERS_MAX);
     }
-    Ok(())
+    Ok(archive.into_inner().inner)
 }
 
 impl Content<'_> {

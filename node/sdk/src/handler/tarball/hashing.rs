@@ -54,3 +54,9 @@ pub fn sha256_of(path: &Path) -> Option<[u8; 32]> {
     io::copy(&mut File::open(path).ok()?, &mut out).ok()?;
     Some(out.finish())
 }
+
+/// Returns the beginning of a hash, which suffices to tell the versions of one file apart.
+#[must_use]
+pub fn short_hash(sha256: [u8; 32]) -> u64 {
+    u64::from_le_bytes(std::array::from_fn(|index| sha256[index]))
+}

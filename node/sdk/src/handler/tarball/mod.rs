@@ -15,6 +15,7 @@ mod entries;
 mod hashing;
 mod note;
 mod pack;
+mod sent_tree;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -27,10 +28,11 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
-pub use self::hashing::{HashingWriter, sha256_of};
+pub use self::hashing::{HashingWriter, sha256_of, short_hash};
 pub use self::pack::Listing;
+pub use self::sent_tree::SentTree;
 pub use self::staging::{StagedFile, Staging};
-pub(crate) use self::unpack::{Unpacked, Unpacker};
+pub(crate) use self::unpack::{Label, Unpacked, Unpacker};
 
 /// Returns a path without `.` components, or `None` if it is absolute or contains `..`.
 #[must_use]
@@ -45,7 +47,8 @@ fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
 }
 
 /// Returns the modification time of a file, in nanoseconds since 1970. An earlier time becomes zero.
-fn modified_ns(file: &Metadata) -> u64 {
+#[must_use]
+pub fn modified_ns(file: &Metadata) -> u64 {
     nanoseconds(file.mtime(), file.mtime_nsec())
 }
 
@@ -99,5 +102,11 @@ const SHARED_BITS: u32 = 0o077;
 
 /// The beginning of the name of a [`Staging`] directory.
 const STAGING_PREFIX: &str = ".tenure-staging-";
+
+/// The name of the directory that keeps the local versions of replaced files.
+const BACKUPS: &str = ".tenure-replaced";
+
+/// The unit of an archive, in bytes.
+const BLOCK: usize = 512;
 
 const SECOND_NS: u64 = 1_000_000_000;

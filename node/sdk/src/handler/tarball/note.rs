@@ -22,6 +22,10 @@ pub(super) struct Note {
     pub(super) is_new: bool,
     /// True if a command has given other users fewer permissions than the node's umask would have.
     pub(super) is_private: bool,
+    /// The short hash of the version that was sent, if a command has changed a sent file.
+    pub(super) sent: Option<u64>,
+    /// A number that the entries of a sent archive share if links make them the same file or directory on the client.
+    pub(super) link_group: Option<u64>,
 }
 
 impl Note {
@@ -30,12 +34,18 @@ impl Note {
         let mut words = str::from_utf8(&text).ok()?.strip_prefix(MODIFIED)?.split(' ');
         let modified_ns = words.next()?.parse().ok()?;
         let has = |flag: &str| words.clone().any(|word| word == flag);
-        Some(Self { modified_ns, is_new: has("new"), is_private: has("private") })
+        let number = |key: &str| words.clone().find_map(|word| word.strip_prefix(key)?.parse().ok());
+        let (sent, link_group) = (number("sent="), number("link="));
+        Some(Self { modified_ns, is_new: has("new"), is_private: has("private"), sent, link_group })
     }
 
     pub(super) fn add_to(self, header: &mut Header) -> io::Result<()> {
-        let (new, private) = (if self.is_new { " new" } else { "" }, if self.is_private { " private" } else { "" });
-        header.set_link_name_literal(format!("{MODIFIED}{}{new}{private}", self.modified_ns))
+        let mut words = vec![format!("{MODIFIED}{}", self.modified_ns)];
+        words.extend(self.is_new.then(|| "new".to_owned()));
+        words.extend(self.is_private.then(|| "private".to_owned()));
+        words.extend(self.sent.map(|hash| format!("sent={hash}")));
+        words.extend(self.link_group.map(|group| format!("link={group}")));
+        header.set_link_name_literal(words.join(" "))
     }
 }
 

@@ -1,17 +1,22 @@
 //! Packing: a listing of files comes first, so that too many or too large ones are refused before any is read.
 
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tar::{Builder, EntryType, Header};
 
 use super::note::{self, Note};
-use super::{ENTRIES_MAX, MODE_BITS, STAGING_PREFIX, Unpacked, about, is_restricted, modified_ns, nanoseconds};
+use super::{
+    BACKUPS, BLOCK, ENTRIES_MAX, MODE_BITS, STAGING_PREFIX, Unpacked, about, is_restricted, modified_ns, nanoseconds,
+    sent_tree, short_hash,
+};
 
 /// The files and directories of an archive, in their order.
 #[derive(Debug)]
@@ -26,21 +31,19 @@ pub struct Listing {
 }
 
 /// The notes that the files of an archive get.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Notes {
     None,
     Sent,
-    /// The fields are those of [`Unpacked`].
-    Returned {
-        created_ns: u64,
-        allowed: u32,
-    },
+    Returned(Arc<Unpacked>),
 }
 
 #[derive(Debug, Hash)]
 struct Entry {
     source: PathBuf,
     name: PathBuf,
+    /// The device and the inode.
+    identity: (u64, u64),
     mode: u32,
     /// The length of a file. `None` for a directory.
     bytes: Option<u64>,
@@ -74,9 +77,9 @@ impl Listing {
         Self { replaced: Some(name.to_owned()), ..self }
     }
 
-    /// Lets the archive tell a client which files of this directory are new, and which are private.
-    pub(crate) fn returned_from(self, directory: &Unpacked) -> Self {
-        Self { notes: Notes::Returned { created_ns: directory.created_ns, allowed: directory.allowed }, ..self }
+    /// Lets the archive tell a client what was sent to this directory, which files are new, and which are private.
+    pub(crate) fn returned_from(self, directory: Arc<Unpacked>) -> Self {
+        Self { notes: Notes::Returned(directory), ..self }
     }
 
     /// Adds a file or a whole directory under a name. A directory may have an empty name, which stands for the top.
@@ -91,6 +94,11 @@ impl Listing {
     /// Returns true if it has a regular file.
     pub(crate) fn has_files(&self) -> bool {
         self.entries.iter().any(|entry| entry.bytes.is_some())
+    }
+
+    /// Returns the modification time and the name of each file.
+    pub(super) fn into_file_times(self) -> impl Iterator<Item = (u64, PathBuf)> {
+        self.entries.into_iter().filter(|entry| entry.bytes.is_some()).map(|entry| (entry.modified_ns, entry.name))
     }
 
     /// Returns the modification time of its only entry, in nanoseconds since 1970, if that is a file.
@@ -140,15 +148,29 @@ impl Listing {
             let record = note::replacement(name);
             out.write_all(&extension(EntryType::XGlobalHeader, "pax_global_header", record.as_bytes())?)?;
         }
+        let link_groups = self.link_groups();
         for entry in &self.entries {
+            let note = entry.note(&self.notes, link_groups.get(&entry.identity).copied());
             let headers = entry.headers(None).map_err(about(&entry.name))?;
             plain.write_all(&headers)?;
-            out.write_all(&entry.note(self.notes).map_or(Ok(headers), |note| entry.headers(Some(note)))?)?;
+            out.write_all(&note.map_or(Ok(headers), |note| entry.headers(Some(note)))?)?;
             entry.write_content(&mut Both(out, plain))?;
         }
-        let mut both = Both(out, plain);
-        both.write_all(&[0; 2 * BLOCK])?;
-        both.flush()
+        Both(out, plain).write_all(&[0; 2 * BLOCK])?;
+        if let Notes::Returned(directory) = &self.notes {
+            out.write_all(&sent_tree::trailer(&directory.trees)?)?;
+        }
+        Both(out, plain).flush()
+    }
+
+    /// Returns a number for each identity that several entries share: the position of the first of them.
+    fn link_groups(&self) -> HashMap<(u64, u64), u64> {
+        let (mut firsts, mut groups) = (HashMap::new(), HashMap::new());
+        for (position, entry) in (0_u64..).zip(&self.entries) {
+            let first = *firsts.entry(entry.identity).or_insert(position);
+            groups.extend((first != position).then_some((entry.identity, first)));
+        }
+        groups
     }
 
     /// `ancestors` has the device and the inode of each directory above, because a link may lead back to one of them.
@@ -208,6 +230,7 @@ impl Entry {
         Self {
             source: source.to_owned(),
             name: name.to_owned(),
+            identity: (found.dev(), found.ino()),
             mode: found.mode() & MODE_BITS,
             bytes: found.is_file().then_some(found.len()),
             modified_ns: modified_ns(found),
@@ -215,14 +238,15 @@ impl Entry {
         }
     }
 
-    fn note(&self, notes: Notes) -> Option<Note> {
+    fn note(&self, notes: &Notes, link_group: Option<u64>) -> Option<Note> {
         let note = Note { modified_ns: self.modified_ns, ..Note::default() };
         match notes {
             Notes::None => None,
-            Notes::Sent => Some(note),
-            Notes::Returned { created_ns, allowed } => Some(Note {
-                is_new: self.modified_ns >= created_ns,
-                is_private: is_restricted(self.mode, allowed),
+            Notes::Sent => Some(Note { link_group, ..note }),
+            Notes::Returned(directory) => Some(Note {
+                is_new: self.modified_ns >= directory.created_ns,
+                is_private: is_restricted(self.mode, directory.allowed),
+                sent: directory.files.get(&self.name).and_then(|file| file.sha256).map(short_hash),
                 ..note
             }),
         }
@@ -284,11 +308,14 @@ impl Write for Both<'_> {
     }
 }
 
-/// Returns the sorted names in a directory, without staging directories. The listing refuses a directory that has more.
+/// Returns the sorted names in a directory, without staging directories and backups. The listing refuses a
+/// directory that has too many.
 fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let names = fs::read_dir(directory)?.take(ENTRIES_MAX + 1).map(|entry| Ok(entry?.file_name().into()));
     let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;
-    names.retain(|name| !name.as_os_str().as_bytes().starts_with(STAGING_PREFIX.as_bytes()));
+    names.retain(|name| {
+        !name.as_os_str().as_bytes().starts_with(STAGING_PREFIX.as_bytes()) && name.as_os_str() != BACKUPS
+    });
     names.sort();
     Ok(names)
 }
@@ -297,9 +324,6 @@ fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
 fn name_or<'a>(source: &'a Path, name: &'a Path) -> &'a Path {
     if name.as_os_str().is_empty() { source } else { name }
 }
-
-/// The unit of an archive, in bytes.
-const BLOCK: usize = 512;
 
 /// The coarsest resolution of the times of files.
 const CLOCK_TICK_MAX: Duration = Duration::from_secs(2);

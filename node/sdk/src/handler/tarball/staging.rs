@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * No file gets its name before all files of the archive are whole and durable.
-//! * A file gets the permissions and the time that it would have if the command had run on this machine.
+//! * A file gets the permissions that it would have if the command had run on this machine. The times of the files
+//!   have the order of the command's writes.
 //! * A staging directory is locked while it is in use, so another process can tell an abandoned one and remove it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +20,10 @@ use tempfile::TempDir;
 use super::entries::{self, Content, Entry, outside};
 use super::hashing::{HashingWriter, sha256_of};
 use super::note::Note;
+use super::sent_tree::{self, SentTree};
 use super::{
-    EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, about, is_restricted, modified_ns, resolution_ns, set_modified,
+    BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, about, is_restricted, modified_ns, resolution_ns,
+    set_modified,
 };
 
 /// The content of an archive, in a hidden directory below its destination. That directory is removed when this is
@@ -30,8 +33,9 @@ pub struct Staging {
     root: PathBuf,
     directories: BTreeMap<PathBuf, StagedDirectory>,
     files: Vec<StagedFile>,
-    /// The local time for each time at which the command has written something, in nanoseconds since 1970.
-    new_times: BTreeMap<u64, u64>,
+    trees: Vec<SentTree>,
+    /// The time at which the last file was written, by the clock of the file system.
+    arrival_ns: u64,
     /// It is closed first, because NFS cannot remove an open file.
     _lock: File,
     directory: TempDir,
@@ -60,6 +64,9 @@ struct StagedDirectory {
     note: Option<Note>,
 }
 
+/// The local time for each time at which the command has written something, in nanoseconds since 1970.
+struct NewTimes(BTreeMap<u64, u64>);
+
 impl Staging {
     /// Unpacks an archive into a new staging directory in `root`.
     ///
@@ -74,8 +81,8 @@ impl Staging {
         // On a file system without locks, no other process gets the lock either.
         let _ = lock.lock();
         let (root, directories, files) = (root.to_owned(), BTreeMap::new(), Vec::new());
-        let mut staging = Self { root, directories, files, new_times: BTreeMap::new(), _lock: lock, directory };
-        entries::for_each(archive, |entry| {
+        let mut staging = Self { root, directories, files, trees: Vec::new(), arrival_ns: 0, _lock: lock, directory };
+        let rest = entries::for_each(archive, |entry| {
             match entry {
                 Entry::Replacement(_) => {}
                 Entry::Directory { name, mode, note } => {
@@ -85,7 +92,9 @@ impl Staging {
             }
             Ok(())
         })?;
-        staging.set_times();
+        staging.trees = sent_tree::read_trailer(rest)?;
+        let last = staging.files.last().map_or(staging.directory.path(), |file| file.draft.as_path());
+        staging.arrival_ns = modified_ns(&fs::metadata(last)?);
         Ok(staging)
     }
 
@@ -105,6 +114,52 @@ impl Staging {
         &self.files
     }
 
+    /// Returns the paths that the command has received.
+    #[must_use]
+    pub fn sent_trees(&self) -> &[SentTree] {
+        &self.trees
+    }
+
+    /// Returns the time at which the files have arrived, in nanoseconds since 1970.
+    #[must_use]
+    pub fn arrival_ns(&self) -> u64 {
+        self.arrival_ns
+    }
+
+    /// Returns true if a local file with this modification time lies in a sent path, and has changed since the sending.
+    #[must_use]
+    pub fn is_newer_than_sent(&self, path: &Path, modified_ns: u64) -> bool {
+        let trees = self.trees.iter().filter(|tree| path.starts_with(tree.path()));
+        trees.map(|tree| tree.newest_ns).max().is_some_and(|newest_ns| modified_ns > newest_ns)
+    }
+
+    /// Returns the latest time that the file system keeps apart from a later one.
+    #[must_use]
+    pub fn just_before(&self, time_ns: u64) -> u64 {
+        time_ns.saturating_sub(resolution_ns(self.arrival_ns))
+    }
+
+    /// Keeps the local file that a returned one is about to replace. Returns the name of the backup.
+    ///
+    /// # Errors
+    ///
+    /// If the backup cannot be written.
+    pub fn back_up(&self, file: &StagedFile) -> io::Result<PathBuf> {
+        let is_taken = |name: &PathBuf| match self.root.join(name).symlink_metadata() {
+            Ok(_) => true,
+            Err(error) => error.kind() == ErrorKind::NotADirectory,
+        };
+        let mut names = (1_u64..).map(|number| Path::new(BACKUPS).join(number.to_string()).join(&file.name));
+        let name = names.find(|name| !is_taken(name)).expect("the numbers do not end");
+        // The file may come from a directory that is closed to other users.
+        create_inside(&self.root, Path::new(BACKUPS), OWNER_BITS)
+            .and_then(|()| name.parent().map_or(Ok(()), |parent| create_inside(&self.root, parent, MODE_BITS)))
+            .map_err(about(&name))?;
+        let (local, backup) = (self.root.join(&file.name), self.root.join(&name));
+        fs::hard_link(&local, &backup).or_else(|_| fs::copy(&local, &backup).map(drop)).map_err(about(&name))?;
+        Ok(name)
+    }
+
     /// Returns true if a file would replace one with other content.
     #[must_use]
     pub fn would_change(&self, file: &StagedFile) -> bool {
@@ -113,15 +168,16 @@ impl Staging {
     }
 
     /// Creates the directories, and moves these files to their places. Existing files and symbolic links are replaced,
-    /// and existing directories keep their other files.
+    /// and existing directories keep their other files. The command's last write gets the time `newest_ns`.
     ///
     /// # Errors
     ///
     /// If a name leads outside the directory, or cannot be written. No file is replaced then, unless the error comes
     /// from moving one.
-    pub fn commit(&self, files: &[&StagedFile]) -> io::Result<()> {
+    pub fn commit(&self, files: &[&StagedFile], newest_ns: u64) -> io::Result<()> {
+        let new_times = self.new_times(newest_ns);
         // Fetching some files again must not make a directory look newly built.
-        let times = self.directory_times(files.len() == self.files.len());
+        let times = self.directory_times(&new_times, files.len() == self.files.len());
         let parents = files.iter().filter_map(|file| file.name.parent());
         // An existing directory may be a link that leads outside. That matters only if something is written there.
         let missing = self.directories.keys().map(PathBuf::as_path).filter(|name| !self.root.join(name).is_dir());
@@ -130,6 +186,10 @@ impl Staging {
             create_inside(&self.root, name, mode).map_err(about(name))?;
         }
         for file in files {
+            if let Some(note) = file.note {
+                // Some shared file systems refuse this. The content matters more.
+                let _ = set_modified(&file.draft, new_times.of(note).unwrap_or(note.modified_ns));
+            }
             file.adapt_to(&self.root.join(&file.name)).map_err(about(&file.name))?;
         }
         files.iter().try_for_each(|file| file.move_to(&self.root.join(&file.name)).map_err(about(&file.name)))?;
@@ -160,34 +220,21 @@ impl Staging {
         Ok(())
     }
 
-    /// Gives the new files times just before the present, in the order in which the command has written them. Files
-    /// that the command has given an earlier time keep that.
-    fn set_times(&mut self) {
-        let last = self.files.last().map_or(self.directory.path(), |file| file.draft.as_path());
-        let Ok(now) = fs::metadata(last).map(|found| modified_ns(&found)) else { return };
+    /// Returns times up to `newest_ns` for the writes of the command, in their order.
+    fn new_times(&self, newest_ns: u64) -> NewTimes {
         let notes = self.files.iter().map(|file| file.note).chain(self.directories.values().map(|it| it.note));
         let order = BTreeSet::from_iter(notes.flatten().filter(|note| note.is_new).map(|note| note.modified_ns));
-        let ranks = order.into_iter().rev().zip(0_u64..);
-        self.new_times = ranks.map(|(time, rank)| (time, now.saturating_sub(rank * resolution_ns(now)))).collect();
-        for file in &self.files {
-            let Some(note) = file.note else { continue };
-            // Some shared file systems refuse this. The content matters more.
-            let _ = set_modified(&file.draft, self.new_time(note).unwrap_or(note.modified_ns));
-        }
-    }
-
-    /// Returns the local time of a file or a directory, if the command has written it.
-    fn new_time(&self, note: Note) -> Option<u64> {
-        self.new_times.get(&note.modified_ns).copied().filter(|_| note.is_new)
+        let times = std::iter::successors(Some(newest_ns), |time| Some(self.just_before(*time)));
+        NewTimes(order.into_iter().rev().zip(times).collect())
     }
 
     /// Returns the times that the directories shall have after files were moved into them. An existing directory keeps
     /// its time, unless the command has changed it and the whole archive is written.
-    fn directory_times(&self, is_whole: bool) -> Vec<(PathBuf, u64)> {
+    fn directory_times(&self, new_times: &NewTimes, is_whole: bool) -> Vec<(PathBuf, u64)> {
         let mut times = Vec::new();
         for (name, directory) in &self.directories {
             let Some(note) = directory.note else { continue };
-            let (path, new) = (self.root.join(name), self.new_time(note));
+            let (path, new) = (self.root.join(name), new_times.of(note));
             let old = fs::metadata(&path).ok().map(|found| modified_ns(&found));
             let time = if is_whole { new.or(old) } else { old.or(new) };
             times.push((path, time.unwrap_or(note.modified_ns)));
@@ -196,7 +243,20 @@ impl Staging {
     }
 }
 
+impl NewTimes {
+    /// Returns the local time of a file or a directory, if the command has written it and not dated it back.
+    fn of(&self, note: Note) -> Option<u64> {
+        self.0.get(&note.modified_ns).copied().filter(|_| note.is_new)
+    }
+}
+
 impl StagedFile {
+    /// Returns the short hash of the version that the command has received, if the file was sent.
+    #[must_use]
+    pub fn sent_version(&self) -> Option<u64> {
+        self.note?.sent
+    }
+
     /// Gives the draft the permissions of the file that it replaces, and the group that its directory hands down.
     fn adapt_to(&self, destination: &Path) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)

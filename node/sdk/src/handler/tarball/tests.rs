@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rand::rngs::StdRng;
@@ -11,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tar::{EntryType, Header};
 use tempfile::tempdir;
 
-use super::{Listing, Staging, Unpacked, Unpacker, modified_ns, set_modified};
+use super::{Label, Listing, Staging, Unpacked, Unpacker, modified_ns, set_modified};
 
 fn write(root: &Path, name: &str, content: &str, mode: u32) {
     let path = root.join(name);
@@ -32,16 +33,16 @@ fn pack_as(mut listing: Listing, root: &Path, name: &str) -> Vec<u8> {
 }
 
 /// Unpacks archives as a node does.
-fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Unpacked> {
+fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Arc<Unpacked>> {
     let mut unpacker = Unpacker::new(root, &[])?;
-    archives.iter().try_for_each(|archive| unpacker.add(*archive, None, None))?;
-    unpacker.finish()
+    archives.iter().try_for_each(|archive| unpacker.add(*archive, Label::default()))?;
+    unpacker.finish().map(Arc::new)
 }
 
 /// Unpacks an archive as a client does.
 fn deliver(archive: impl Read, root: &Path) -> io::Result<()> {
     let staging = Staging::fill(archive, root)?;
-    staging.commit(&Vec::from_iter(staging.files()))
+    staging.commit(&Vec::from_iter(staging.files()), staging.arrival_ns())
 }
 
 fn time_of(root: &Path, name: &str) -> u64 {
@@ -81,7 +82,7 @@ fn files_arrive_with_their_modes_and_links_as_their_targets() {
     symlink("run.sh", from.path().join("link")).unwrap();
     symlink("nowhere", from.path().join("dangling")).unwrap();
     let archive = pack(from.path());
-    let names = Vec::from_iter(unpack(&[&archive], to.path()).unwrap().files.into_keys());
+    let names = Vec::from_iter(unpack(&[&archive], to.path()).unwrap().files.keys().cloned());
     assert_eq!(names, [&long, "link", "run.sh"].map(PathBuf::from));
     let mode = |name: &str| fs::symlink_metadata(to.path().join(name)).unwrap().permissions().mode();
     assert_eq!([mode("run.sh"), mode("link"), mode(&long)], [0o100_750, 0o100_750, 0o100_444]);
@@ -235,8 +236,8 @@ fn the_global_header_of_git_and_a_long_name_that_is_not_utf8_are_accepted() {
     let name = [&b"\xdc"[..], &[b'b'; 120]].concat();
     fs::write(from.path().join(OsStr::from_bytes(&name)), "x").unwrap();
     let git = forged(&[("pax_global_header", EntryType::XGlobalHeader), ("a", EntryType::Regular)]);
-    let files = unpack(&[&git, &pack(from.path())], to.path()).unwrap().files;
-    assert_eq!(Vec::from_iter(files.keys()), [Path::new("a"), Path::new(OsStr::from_bytes(&name))]);
+    let unpacked = unpack(&[&git, &pack(from.path())], to.path()).unwrap();
+    assert_eq!(Vec::from_iter(unpacked.files.keys()), [Path::new("a"), Path::new(OsStr::from_bytes(&name))]);
 }
 
 #[test]
@@ -244,7 +245,7 @@ fn a_returned_file_has_the_local_mode_unless_the_command_has_closed_it() {
     for (umask, kept_private) in [(0o022, true), (0o077, false)] {
         let [from, to] = [(); 2].map(|()| tempdir().unwrap());
         fs::set_permissions(from.path(), Permissions::from_mode(0o777 & !umask)).unwrap();
-        let listing = Listing::new(100).returned_from(&unpack(&[], from.path()).unwrap());
+        let listing = Listing::new(100).returned_from(unpack(&[], from.path()).unwrap());
         for (name, mode) in [("new", 0o666), ("replaced", 0o666), ("script", 0o777), ("key", 0o600)] {
             write(from.path(), name, "", mode & !umask);
         }
@@ -289,7 +290,7 @@ fn no_returned_file_or_directory_is_more_open_than_the_command_has_made_it() {
         let [from, to] = [(); 2].map(|()| tempdir().unwrap());
         fs::set_permissions(from.path(), Permissions::from_mode(0o755)).unwrap();
         let unpacked = unpack(&[], from.path()).unwrap();
-        let listing = if has_notes { Listing::new(100).returned_from(&unpacked) } else { Listing::new(100) };
+        let listing = if has_notes { Listing::new(100).returned_from(unpacked) } else { Listing::new(100) };
         for name in ["closed/key", "team/key", "file", "script"] {
             write(from.path(), name, "", 0o644);
         }
@@ -331,7 +332,46 @@ fn a_directory_keeps_its_time_in_both_directions() {
     write(node.path(), "report", "", 0o644);
     set_modified(&node.path().join("built"), unpacked.created_ns).unwrap();
     set_modified(&node.path().join("report"), unpacked.created_ns + 4_000_000_000).unwrap();
-    deliver(&pack_as(Listing::new(100).returned_from(&unpacked), node.path(), "")[..], client.path()).unwrap();
+    deliver(&pack_as(Listing::new(100).returned_from(unpacked), node.path(), "")[..], client.path()).unwrap();
     let times = ["kept", "built", "report"].map(|name| time_of(client.path(), name));
     assert!(times[0] == past && times.is_sorted_by(|a, b| a < b), "{times:?}");
+}
+
+#[test]
+fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
+    let [client, node] = [(); 2].map(|()| tempdir().unwrap());
+    let (sent, far_ahead) = (1_600_000_000_000_000_000, time_of(client.path(), "") + 86_400_000_000_000);
+    let date = |name: &str, time: u64| {
+        write(client.path(), name, "", 0o644);
+        set_modified(&client.path().join(name), time).unwrap();
+    };
+    date("edited", sent - 1_000_000_000);
+    date("kept", sent);
+    date("ahead", far_ahead);
+    let mut unpacker = Unpacker::new(node.path(), &[]).unwrap();
+    let label = Label { name: Some(Path::new(".")), ..Label::default() };
+    unpacker.add(&pack_as(Listing::new(100).with_times(), client.path(), "")[..], label).unwrap();
+    let archive = pack_as(Listing::new(100).returned_from(Arc::new(unpacker.finish().unwrap())), node.path(), "kept");
+    assert_eq!(tar::Archive::new(&archive[..]).entries().unwrap().map(Result::unwrap).count(), 1);
+
+    date("edited", sent + 4_000_000_000);
+    date("added/file", sent + 2_000_000_000);
+    let staging = Staging::fill(&archive[..], client.path()).unwrap();
+    let changed = staging.sent_trees()[0].changed_files(client.path());
+    assert_eq!(Vec::from_iter(changed.iter().map(|(_, name)| name)), ["added/file", "edited", "ahead"].map(Path::new));
+}
+
+#[test]
+fn a_backup_replaces_no_earlier_one_and_is_never_sent() {
+    let root = tempdir().unwrap();
+    let backups = ["first", "second"].map(|content| {
+        write(root.path(), "d/a", content, 0o644);
+        let staging = Staging::fill(&forged(&[("d/a", EntryType::Regular)])[..], root.path()).unwrap();
+        let backup = staging.back_up(&staging.files()[0]).unwrap();
+        staging.commit(&[&staging.files()[0]], staging.arrival_ns()).unwrap();
+        backup
+    });
+    assert_eq!(backups.map(|name| fs::read_to_string(root.path().join(name)).unwrap()), ["first", "second"]);
+    fs::remove_dir_all(root.path().join("d")).unwrap();
+    assert_eq!(pack(root.path()), [0; 1024]);
 }

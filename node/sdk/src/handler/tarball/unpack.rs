@@ -15,7 +15,12 @@ use std::path::{Path, PathBuf};
 
 use super::entries::{self, Content, Entry};
 use super::hashing::HashingWriter;
-use super::{EXECUTE_BITS, MODE_BITS, OWNER_BITS, about, close_everywhere, modified_ns, resolution_ns, set_modified};
+use super::note::Note;
+use super::{
+    EXECUTE_BITS, MODE_BITS, OWNER_BITS, SECOND_NS, SentTree, about, close_everywhere, inner_name, modified_ns,
+    resolution_ns, set_modified,
+};
+use crate::handler::word::Word;
 
 /// A directory that is being filled.
 pub(crate) struct Unpacker<'a> {
@@ -27,13 +32,30 @@ pub(crate) struct Unpacker<'a> {
     own_names: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
+    /// The sent paths whose times are known, by their names.
+    trees: BTreeMap<PathBuf, SentTree>,
+}
+
+/// The facts that a command has about one of its archives.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Label<'a> {
+    /// The name under which the sent path arrives.
+    pub(crate) name: Option<&'a Path>,
+    /// The path on the client, if it differs from the name.
+    pub(crate) source: Option<&'a Word>,
+    /// The time of the files that have no note, in nanoseconds since 1970.
+    pub(crate) modified_ns: Option<u64>,
 }
 
 /// The facts about a directory that is filled.
+#[derive(Debug, Default)]
 pub(crate) struct Unpacked {
     pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
     /// The names that an archive was meant to replace, but that did not exist.
     pub(crate) additions: Vec<PathBuf>,
+    /// Groups of names that are one file or directory on the client, and separate copies here.
+    pub(crate) link_groups: Vec<Vec<PathBuf>>,
+    pub(super) trees: Vec<SentTree>,
     /// The time at which the directory was created, by the clock of its file system.
     pub(super) created_ns: u64,
     /// The permissions that the umask of this process allows.
@@ -54,21 +76,37 @@ impl<'a> Unpacker<'a> {
     pub(crate) fn new(root: &'a Path, hashed: &'a [PathBuf]) -> io::Result<Self> {
         let found = fs::metadata(root)?;
         let (created_ns, allowed) = (modified_ns(&found), found.mode() & MODE_BITS);
-        let unpacked = Unpacked { files: BTreeMap::new(), additions: Vec::new(), created_ns, allowed };
-        Ok(Self { root, hashed, unpacked, own_names: BTreeSet::new(), directories: BTreeMap::new() })
+        let unpacked = Unpacked { created_ns, allowed, ..Unpacked::default() };
+        Ok(Self {
+            root,
+            hashed,
+            unpacked,
+            own_names: BTreeSet::new(),
+            directories: BTreeMap::new(),
+            trees: BTreeMap::new(),
+        })
     }
 
-    /// Adds the files of an archive. `sent_name` is the name of its path, if that is known, and `sent_ns` is the time
-    /// of the files that have no note.
-    pub(crate) fn add(&mut self, archive: impl Read, sent_name: Option<&Path>, sent_ns: Option<u64>) -> io::Result<()> {
+    /// Adds the files of an archive.
+    pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
         let (mut replaced, mut tops) = (None::<PathBuf>, BTreeSet::new());
+        let (mut newest_ns, mut link_groups) = (None, BTreeMap::<u64, Vec<PathBuf>>::new());
+        let (time_of, future_ns) = (
+            |note: Option<Note>| note.map(|note| note.modified_ns).or(label.modified_ns),
+            self.unpacked.created_ns.saturating_add(SKEW_MAX_NS),
+        );
         entries::for_each(archive, |entry| {
-            if let Entry::Directory { name, .. } | Entry::File { name, .. } = &entry
-                && let Some(top) = name.iter().next()
-                && tops.insert(top.to_owned())
-                && replaced.as_ref().is_some_and(|name| name.as_os_str().is_empty())
-            {
-                self.remove(Path::new(top))?;
+            if let Entry::Directory { name, note, .. } | Entry::File { name, note, .. } = &entry {
+                newest_ns = newest_ns.max(time_of(*note).filter(|time| *time < future_ns));
+                if let Some(group) = note.and_then(|note| note.link_group) {
+                    link_groups.entry(group).or_default().push(name.clone());
+                }
+                if let Some(top) = name.iter().next()
+                    && tops.insert(top.to_owned())
+                    && replaced.as_ref().is_some_and(|name| name.as_os_str().is_empty())
+                {
+                    self.remove(Path::new(top))?;
+                }
             }
             match entry {
                 Entry::Replacement(name) => self.make_way(replaced.insert(name)),
@@ -77,13 +115,16 @@ impl<'a> Unpacker<'a> {
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
                     Ok(())
                 }
-                Entry::File { name, mode, note, content } => {
-                    self.write(name, mode, note.map(|note| note.modified_ns).or(sent_ns), content)
-                }
+                Entry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
-        if replaced.is_none() && sent_name.map_or(tops.len() == 1, |name| name != Path::new(".")) {
+        if replaced.is_none() && label.name.map_or(tops.len() == 1, |name| name != Path::new(".")) {
             self.own_names.extend(tops);
+        }
+        self.unpacked.link_groups.extend(link_groups.into_values());
+        if let Some((name, newest_ns)) = replaced.or_else(|| inner_name(label.name?)).zip(newest_ns) {
+            let path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
+            self.trees.entry(name).or_insert(SentTree { path, newest_ns }).newest_ns = newest_ns;
         }
         Ok(())
     }
@@ -103,7 +144,7 @@ impl<'a> Unpacker<'a> {
         for (name, time) in sent_times {
             set_modified(&self.root.join(name), times[time]).map_err(about(name))?;
         }
-        Ok(self.unpacked)
+        Ok(Unpacked { trees: self.trees.into_values().collect(), ..self.unpacked })
     }
 
     /// Removes the earlier version of a name. The empty name stands for `.`.
@@ -176,3 +217,7 @@ impl<'a> Unpacker<'a> {
         fs::set_permissions(path, Permissions::from_mode(mode))
     }
 }
+
+/// Maximum time by which a client's clock is taken to be ahead, in nanoseconds. A file that is dated later does not tell
+/// when it was sent, and would hide the edits to all others.
+const SKEW_MAX_NS: u64 = 3600 * SECOND_NS;
