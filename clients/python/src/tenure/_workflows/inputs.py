@@ -34,7 +34,7 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
     if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
-    stored_names = (names_in(it.get("headers", {}), it["kind"]) if it["kind"] in named_kinds else {} for it in children)
+    stored_names = (_stored_names(it, has_named_calls=it["kind"] in named_kinds) for it in children)
 
     def meanings(inputs: Iterable[tuple[tuple[str, bytes], Names]]) -> list[Hashable]:
         return [(kind, _meaning(payload, names, functions.get(kind))) for (kind, payload), names in inputs]
@@ -46,6 +46,12 @@ def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Names]:
     """Return the kind and the input of the child for a call, and the names of its arguments."""
     new, _ = resolve(call, ())
     return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), names_in(new.get("headers", {}), new["kind"])
+
+
+def _stored_names(child: Mapping[str, Any], *, has_named_calls: bool) -> Names:
+    """Return the names of a child's arguments. The seal among them always counts: it lets a moved class be found."""
+    names = names_in(child.get("headers", {}), child["kind"])
+    return {place: name for place, name in names.items() if has_named_calls or not name.isidentifier()}
 
 
 def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int | None]:
