@@ -6,6 +6,7 @@ from journal import tenure
 
 NAP_S = 0.01
 MAP_WIDTH = 5
+WINDOW_WIDTH = 8
 # The length of a model's answer, and of a tool's result.
 ANSWER_BYTES = 2000
 RESULT_BYTES = 1000
@@ -20,7 +21,12 @@ def text(number: int, size: int) -> str:
 
 
 def steps(rounds: int) -> int:
-    return len([tenure.current().step(f"step-{number}", echo, number) for number in range(rounds)])
+    return len(
+        [
+            tenure.current().step(f"step-{number}", echo, number)
+            for number in range(rounds)
+        ]
+    )
 
 
 def one_map(rounds: int) -> int:
@@ -28,8 +34,22 @@ def one_map(rounds: int) -> int:
 
 
 async def gather(rounds: int) -> int:
-    calls = (tenure.current().call_async(f"child-{number}", child.with_args(number)) for number in range(rounds))
+    calls = (
+        tenure.current().call_async(f"child-{number}", child.with_args(number))
+        for number in range(rounds)
+    )
     return len(await asyncio.gather(*calls))
+
+
+async def window(rounds: int) -> int:
+    """Keep a fixed number of children running."""
+    run, semaphore = tenure.current(), asyncio.Semaphore(WINDOW_WIDTH)
+
+    async def call(number: int) -> None:
+        async with semaphore:
+            await run.call_async(f"child-{number}", child.with_args(number))
+
+    return len(await asyncio.gather(*map(call, range(rounds))))
 
 
 def restarts(rounds: int) -> int:
@@ -50,7 +70,12 @@ def sleeps(rounds: int) -> int:
 
 
 def calls(rounds: int) -> int:
-    return len([tenure.current().call(f"child-{number}", child.with_args(number)) for number in range(rounds)])
+    return len(
+        [
+            tenure.current().call(f"child-{number}", child.with_args(number))
+            for number in range(rounds)
+        ]
+    )
 
 
 def agent(rounds: int) -> int:
@@ -65,11 +90,26 @@ def agent(rounds: int) -> int:
 
 
 def maps(rounds: int) -> int:
-    return len([tenure.current().map(f"map-{number}", child, range(MAP_WIDTH)) for number in range(rounds)])
+    return len(
+        [
+            tenure.current().map(f"map-{number}", child, range(MAP_WIDTH))
+            for number in range(rounds)
+        ]
+    )
 
 
 child = tenure.task(name="echo")(echo)
 TASKS = [
     tenure.task(name=function.__name__.replace("_", "-"))(function)
-    for function in (steps, one_map, gather, restarts, sleeps, calls, agent, maps)
+    for function in (
+        steps,
+        one_map,
+        gather,
+        window,
+        restarts,
+        sleeps,
+        calls,
+        agent,
+        maps,
+    )
 ]
