@@ -98,7 +98,7 @@ state::deliberate_bugs! {
     /// Lets the command of a hook wait for a slot (M13).
     HasNoExtraSlot,
     /// Gives the processors of a waiting parent to the next one, although both keep memory (M14).
-    LendsToKeepers,
+    LendsToResourceHolders,
     /// Gives no children to a worker that is ending (D42).
     EndsWithoutChildren,
     /// Lets a prefetched attempt wait for a slot for ever (D43).
@@ -153,7 +153,7 @@ state::deliberate_bugs! {
     ArchivesOnOneDisk,
     /// Lets a former voter delete its files although the master has not confirmed them (A2).
     DeletesUnconfirmedFiles,
-    /// Lets a keeper report files that it has not written (A1).
+    /// Lets an archiver report files that it has not written (A1).
     ReportsUnwritten,
     /// Changes the voters although the new ones lack the archive (A2).
     LeavesArchiveBehind,

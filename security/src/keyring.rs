@@ -223,13 +223,13 @@ impl Keyring {
     /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time. Then the
     /// clock of one side is wrong, or the certificate of an organisation has expired.
     #[must_use]
-    pub fn doubts_clocks(&self) -> bool {
+    pub fn suspects_clock_skew(&self) -> bool {
         self.date_failures.are_recent()
     }
 
     /// Returns true if this process has dialled a node with another secret or cluster name in the last seconds.
     #[must_use]
-    pub fn doubts_secret(&self) -> bool {
+    pub fn suspects_wrong_secret(&self) -> bool {
         self.secret_failures.are_recent()
     }
 

@@ -81,7 +81,7 @@ impl Newcomer {
 
     /// Returns true if the certificate of a member was not valid by the clock of this machine, in the last seconds.
     #[must_use]
-    pub fn doubts_clocks(&self) -> bool {
+    pub fn suspects_clock_skew(&self) -> bool {
         self.date_failures.are_recent()
     }
 
@@ -301,8 +301,8 @@ mod tests {
         let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
         let token = photos.join_token(vec![]).unwrap();
         let newcomer = Newcomer::with_token("photos", &KeyPair::generate(), &token).unwrap();
-        assert!(ask(&newcomer, &member(photos.clone(), 1)).await.1.is_none() && !newcomer.doubts_clocks());
+        assert!(ask(&newcomer, &member(photos.clone(), 1)).await.1.is_none() && !newcomer.suspects_clock_skew());
         let ahead = Tls::new(photos, Name::new("photos", 2, "member"), || unix_time() + 7_200);
-        assert!(ask(&newcomer, &ahead).await.1.is_some() && newcomer.doubts_clocks());
+        assert!(ask(&newcomer, &ahead).await.1.is_some() && newcomer.suspects_clock_skew());
     }
 }

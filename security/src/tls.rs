@@ -496,7 +496,10 @@ mod tests {
         let photos = Tls::new(keyring("photos", path.clone()), member(1), unix_time);
         for stranger in [keyring("photos", other), keyring("videos", path)] {
             let (server, client) = meet(&photos, &Tls::new(stranger.clone(), member(2), unix_time)).await;
-            assert!(stranger.doubts_secret() && !photos.keyring.doubts_secret(), "only the side that dials doubts");
+            assert!(
+                stranger.suspects_wrong_secret() && !photos.keyring.suspects_wrong_secret(),
+                "only the side that dials doubts"
+            );
             assert!(why(client).contains("comes from another secret"));
             assert!(why(server).contains("has another secret"));
         }
@@ -569,8 +572,8 @@ mod tests {
     async fn both_sides_doubt_the_clocks_whichever_has_dialled() {
         for wrong in [|| unix_time() - 2 * CLOCK_ERROR, || unix_time() + 2 * CLOCK_ERROR, || unix_time() + 2 * VALID] {
             for [server, client] in [[photos(wrong), photos(unix_time)], [photos(unix_time), photos(wrong)]] {
-                assert!(!server.keyring.doubts_clocks() && meet(&server, &client).await.1.is_err());
-                assert!(server.keyring.doubts_clocks() && client.keyring.doubts_clocks());
+                assert!(!server.keyring.suspects_clock_skew() && meet(&server, &client).await.1.is_err());
+                assert!(server.keyring.suspects_clock_skew() && client.keyring.suspects_clock_skew());
             }
         }
     }
@@ -582,7 +585,7 @@ mod tests {
         let client = Keyring::of_client("photos", &file(folder.path(), "client", &[FIXED])).unwrap();
         let client = Tls::new(client, Name::new("photos", 2, "client"), unix_time);
         let node = Tls::new(keyring("photos", file(folder.path(), "node", &[&new])), member(1), unix_time);
-        assert!(meet(&node, &client).await.1.is_err() && !client.keyring.doubts_clocks());
+        assert!(meet(&node, &client).await.1.is_err() && !client.keyring.suspects_clock_skew());
         file(folder.path(), "client", &[FIXED, &new]);
         assert!(meet(&node, &client).await.1.is_err(), "it begins with the first secret");
         assert!(meet(&node, &client).await.1.is_ok());

@@ -151,7 +151,7 @@ pub enum Tag {
     DeadLetter,
     /// The last skip of a schedule.
     LastSkip,
-    /// A doubt about a task of a lost cluster.
+    /// An in-doubt mark of a task of a lost cluster.
     Doubt,
     /// A schedule with numbered fields.
     ScheduleRecord,

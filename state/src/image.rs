@@ -7,8 +7,8 @@
 //!    of prefixes, and the calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
 //! 4. sessions of nodes and outside workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records, unmet needs,
-//!    runners, reports, doubts and acknowledgements of tasks, spent keys, erased tasks, pins, the archive, limits, the tasks that name
-//!    limits, the date of the tree, and keys;
+//!    runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the archive,
+//!    limits, the tasks that name limits, the date of the tree, and keys;
 //! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
@@ -52,7 +52,9 @@ use super::tasks::features::lineages::Successor;
 use super::tasks::features::reports::Notes;
 use super::tasks::features::schedules::{LastSkip, ScheduleRecord, Tally};
 use super::tasks::features::workflows::WorkflowItem;
-use super::tasks::{Conditions, Doubt, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window};
+use super::tasks::{
+    Conditions, InDoubtMark, LimitedTask, PackedTask, PermitSeat, Record, Totals, Undoing, Unmet, Window,
+};
 use super::tokens::Token;
 use super::tree::Password;
 use super::{PackedOptions, State};
@@ -272,8 +274,8 @@ pub enum Item {
     Actor(ActorItem),
     /// The last skip of the preceding schedule.
     LastSkip(Arc<str>, LastSkip),
-    /// A doubt about a task of a lost cluster. Plans and undo records come before, and limits after.
-    Doubt(TaskId, Doubt),
+    /// An in-doubt mark of a task of a lost cluster. Plans and undo records come before, and limits after.
+    Doubt(TaskId, InDoubtMark),
     /// A schedule, by its name.
     ScheduleRecord(Arc<str>, Arc<ScheduleRecord>),
     /// An ended task whose record gives way when room is short.

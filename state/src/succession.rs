@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use super::joins::Joins;
-use super::tasks::Doubt;
+use super::tasks::InDoubtMark;
 use super::{OpenSession, Roster, SessionView, State};
 use crate::types::{NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -44,13 +44,13 @@ impl State {
     #[must_use]
     pub fn in_doubt(&self) -> InDoubt {
         let mut found = InDoubt { schedules: self.schedules.at_most_once().count() as u64, ..InDoubt::default() };
-        for (_, doubt) in self.tasks.doubts_of_successor() {
-            match doubt {
-                Doubt::Start => found.waiting += 1,
-                Doubt::Attempt => found.running += 1,
-                Doubt::Undo => found.undo_records += 1,
-                Doubt::Replay => found.dead += 1,
-                Doubt::AllSteps | Doubt::Steps => {}
+        for (_, mark) in self.tasks.in_doubt_marks_of_successor() {
+            match mark {
+                InDoubtMark::Start => found.waiting += 1,
+                InDoubtMark::Attempt => found.running += 1,
+                InDoubtMark::Undo => found.undo_records += 1,
+                InDoubtMark::Replay => found.dead += 1,
+                InDoubtMark::AllSteps | InDoubtMark::Steps => {}
             }
         }
         found
@@ -91,7 +91,7 @@ impl State {
             self.abandon(session);
         }
         self.abandon_outside();
-        self.record_doubts();
+        self.mark_work_in_doubt();
         self.roster = Roster { target: self.roster.target.max(1), ..Roster::default() };
         self.former_voters = super::FormerVoters::default();
         self.roster.found(&[voter], self.roster.target);
@@ -102,7 +102,7 @@ impl State {
         self.next_expiry = self.upcoming();
     }
 
-    fn record_doubts(&mut self) {
+    fn mark_work_in_doubt(&mut self) {
         let version = self.successor_version();
         if self.tasks.may_take_steps() {
             self.tasks.inherit_workflows();
@@ -110,8 +110,8 @@ impl State {
         while self.version < version {
             self.raise(self.version.next()).expect("it is the next version");
         }
-        for (task, doubt) in self.tasks.doubts_of_successor().collect::<Vec<_>>() {
-            if self.tasks.add_doubt(task, doubt) && doubt == Doubt::Start {
+        for (task, mark) in self.tasks.in_doubt_marks_of_successor().collect::<Vec<_>>() {
+            if self.tasks.mark_in_doubt(task, mark) && mark == InDoubtMark::Start {
                 // No date waits for a held task.
                 self.schedules.on_end(task);
             }

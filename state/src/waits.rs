@@ -118,7 +118,7 @@ impl HoldCode {
     /// The task waits for its start, or for other tasks.
     pub const PLAN: Self = Self(1);
     /// It waits for an operator, because a lost cluster may have run it.
-    pub const DOUBT: Self = Self(2);
+    pub const IN_DOUBT: Self = Self(2);
     /// It sleeps until one of its steps has ended.
     pub const SLEEP: Self = Self(3);
     /// It waits for the permits of its limits, or for its key.

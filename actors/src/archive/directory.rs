@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::archive::{Catalog, Contents, Demand, FileName, ReadError, Shelf, Space};
+use protocol::archive::{ArchiveDisk, Catalog, Contents, Demand, FileName, ReadError, Space};
 
 use super::budget::{Budget, has_own_disk};
 use crate::store::spare::{self, ARCHIVE, Worth};
@@ -92,7 +92,7 @@ impl Directory {
     }
 }
 
-impl Shelf for Directory {
+impl ArchiveDisk for Directory {
     fn list(&mut self) -> Result<Vec<FileName>, String> {
         let directory = self.data.join(ARCHIVE);
         self.lock().map_err(|error| words("open", &directory, &error))?;

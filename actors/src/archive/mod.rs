@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * The replica never waits for the thread, and no error of these files stops the node.
-//! * The work that waits is bounded. Clients and other keepers repeat what is dropped.
+//! * The work that waits is bounded. Clients and other archivers repeat what is dropped.
 
 mod budget;
 mod directory;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use protocol::archive::{ArchiveSettings, Health, Keeper, Losses, Work};
+use protocol::archive::{ArchiveSettings, Archiver, Health, Losses, Work};
 use protocol::effects::Effects;
 use tokio::sync::oneshot;
 
@@ -61,8 +61,8 @@ impl ArchiveThread {
         let (handle, (end, has_ended)) = (ArchiveHandle::default(), oneshot::channel());
         let (directory, inbox) = (data.map(Directory::new), handle.clone());
         std::thread::Builder::new().name("tenure-archive".into()).spawn(move || {
-            fatal.catch("the keeper of the archive", || {
-                inbox.serve(Keeper::new(outbound.node(), settings, directory), &outbound);
+            fatal.catch("the archiver", || {
+                inbox.serve(Archiver::new(outbound.node(), settings, directory), &outbound);
             });
             drop(end);
         })?;
@@ -131,11 +131,11 @@ impl ArchiveHandle {
         send(&mut effects, outbound);
     }
 
-    fn serve(&self, mut keeper: Keeper<Directory>, outbound: &Outbound) {
+    fn serve(&self, mut archiver: Archiver<Directory>, outbound: &Outbound) {
         let (mut effects, mut shown, mut erasers) = (Effects::new(), Health::default(), Vec::new());
         show(&shown, &shown);
         loop {
-            let wait = outbound.clock().until(keeper.next_deadline()).min(WAIT_MAX);
+            let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
             let is_idle = |inbox: &mut Inbox| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
             let mut inbox = self.0.inbox.lock();
             self.0.has_work.wait_while_for(&mut inbox, is_idle, wait);
@@ -145,12 +145,12 @@ impl ArchiveHandle {
             let work = std::mem::take(&mut inbox.work);
             erasers.append(&mut inbox.erasers);
             drop(inbox);
-            keeper.step(outbound.clock().now(), work, &mut effects);
+            archiver.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
             let mut inbox = self.0.inbox.lock();
             let has_news = inbox.work.iter().any(|work| matches!(work, Work::Follow(_)));
-            inbox.is_behind = has_news || keeper.is_catching_up(outbound.clock().now());
-            let health = keeper.health();
+            inbox.is_behind = has_news || archiver.is_catching_up(outbound.clock().now());
+            let health = archiver.health();
             inbox.failure.clone_from(&health.failure);
             drop(inbox);
             if *health != shown {

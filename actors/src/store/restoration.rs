@@ -12,7 +12,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use protocol::archive::{FileName, Shelf as _};
+use protocol::archive::{ArchiveDisk as _, FileName};
 use protocol::replica::{SavedState, Successor};
 
 use super::StoreError;

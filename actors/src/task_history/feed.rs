@@ -9,7 +9,7 @@ use protocol::replica::{Replica, TaskNews};
 use protocol::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
 use protocol::{ClusterId, ClusterTime, NodeId};
 
-use super::archive::Archive;
+use super::history_store::HistoryStore;
 
 /// The news that the thread has not taken. Cheap to clone.
 #[derive(Clone, Default)]
@@ -39,7 +39,7 @@ pub(super) struct Round {
 }
 
 /// Work of the node with the files.
-pub(super) type Order = Box<dyn FnOnce(&mut Archive) + Send>;
+pub(super) type Order = Box<dyn FnOnce(&mut HistoryStore) + Send>;
 
 /// The function that adds the tasks of other nodes to a page, before the asking process gets it.
 pub(super) type Completion =

@@ -11,8 +11,8 @@ use protocol::task_history::{HistoryPage, HistorySearch};
 use protocol::{ClusterTime, NodeId};
 use tokio::sync::oneshot;
 
-use super::archive::Archive;
 use super::feed::Completion;
+use super::history_store::HistoryStore;
 use super::segment::SEGMENT_MAX;
 use super::{HistoryFeed, HistoryReply, Wanted};
 use crate::client::ClientHandle;
@@ -45,23 +45,23 @@ impl HistoryHandle {
 
     /// Returns the gaps that are worth filling, the most valuable first.
     pub async fn wanted(&self) -> Result<Vec<Wanted>, String> {
-        self.order(|archive| Ok(archive.wanted())).await
+        self.order(|store| Ok(store.wanted())).await
     }
 
     /// Answers a node that wants to fill a gap.
     pub async fn fetch(&self, wanted: Wanted) -> Result<HistoryReply, String> {
-        self.order(move |archive| archive.fetch(wanted)).await
+        self.order(move |store| store.fetch(wanted)).await
     }
 
     /// Stores the answer of another node to [`Self::fetch`], durably.
     pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
         let data = self.data.clone();
-        self.order(move |archive| {
+        self.order(move |store| {
             // With this margin, a short disk does not remove the file at once.
             if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            archive.fill(wanted, reply)
+            store.fill(wanted, reply)
         })
         .await
     }
@@ -87,25 +87,25 @@ impl HistoryHandle {
 
     /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.
     pub async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
-        let begin = move |archive: &mut Archive| {
-            archive.set_time(now);
-            archive.set_erased(erased);
-            archive.erase_next()
+        let begin = move |store: &mut HistoryStore| {
+            store.set_time(now);
+            store.set_erased(erased);
+            store.erase_next()
         };
         let mut has_more = self.order(begin).await?;
         while has_more {
-            has_more = self.order(Archive::erase_next).await?;
+            has_more = self.order(HistoryStore::erase_next).await?;
         }
         Ok(())
     }
 
     async fn order<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Archive) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut HistoryStore) -> io::Result<T> + Send + 'static,
     ) -> Result<T, String> {
         let (reply, result) = oneshot::channel();
         // The caller may have stopped waiting.
-        self.feed.order(Box::new(move |archive: &mut Archive| drop(reply.send(work(archive)))));
+        self.feed.order(Box::new(move |store: &mut HistoryStore| drop(reply.send(work(store)))));
         match tokio::time::timeout(ORDER_MAX, result).await {
             Ok(Ok(result)) => result.map_err(|error| format!("the task history has failed: {error}")),
             Ok(Err(_)) | Err(_) => Err("the files of the task history are not available".to_owned()),

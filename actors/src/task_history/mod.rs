@@ -1,8 +1,8 @@
 //! The task history of this node: a thread that stores the ends of tasks in files, and searches them.
 //!
 //! The replica puts its news into the `feed`. The `writer` takes them about once a second, and at once for a search.
-//! The `archive` sorts tasks into three `series` of files, and removes old ones. `segment` has the format of a file.
-//! Through the `handle`, the node erases tasks, and fills gaps with the `excerpt`s of other nodes.
+//! The `history_store` sorts tasks into three `series` of files, and removes old ones. `segment` has the format of a
+//! file. Through the `handle`, the node erases tasks, and fills gaps with the `excerpt`s of other nodes.
 //!
 //! # Invariants
 //!
@@ -10,7 +10,6 @@
 //! * An end is stored at most once, although a restart applies entries again.
 //! * A search returns each end that meets its conditions and is not erased, or a gap that covers it.
 
-mod archive;
 mod class;
 mod excerpt;
 mod exchange;
@@ -18,6 +17,7 @@ mod feed;
 mod folder;
 mod frames;
 mod handle;
+mod history_store;
 mod merge;
 mod scan;
 mod segment;

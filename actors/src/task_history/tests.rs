@@ -15,27 +15,27 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
-use super::archive::Archive;
 use super::feed::{Position, WAITING_MAX};
+use super::history_store::HistoryStore;
 use super::segment::Segment;
 use super::{HistoryFeed, HistorySettings, Wanted, frames, merge};
 
 const BYTES: u64 = 256 << 10;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Opens the archive of a cluster that has reached this end.
-fn open(data: &TempDir, cluster: u128, serial: u64) -> Archive {
+/// Opens the store of a cluster that has reached this end.
+fn open(data: &TempDir, cluster: u128, serial: u64) -> HistoryStore {
     let position = Position { cluster: ClusterId(cluster), time: ClusterTime(1), mark: mark(serial) };
     let settings = HistorySettings { bytes: BYTES, ..HistorySettings::default() };
-    let mut archive = Archive::open(&data.path().join("history"), settings, position.time).unwrap();
-    archive.follow(position).unwrap();
-    archive
+    let mut store = HistoryStore::open(&data.path().join("history"), settings, position.time).unwrap();
+    store.follow(position).unwrap();
+    store
 }
 
-fn fresh() -> (TempDir, Archive) {
+fn fresh() -> (TempDir, HistoryStore) {
     let data = TempDir::new().unwrap();
-    let archive = open(&data, 1, 0);
-    (data, archive)
+    let store = open(&data, 1, 0);
+    (data, store)
 }
 
 fn files(data: &TempDir) -> Vec<PathBuf> {
@@ -60,16 +60,16 @@ fn task(serial: u64) -> PastTask {
     task
 }
 
-fn write(archive: &mut Archive, serials: RangeInclusive<u64>) {
-    serials.for_each(|serial| archive.add(&task(serial)));
-    archive.trim().and(archive.flush()).unwrap();
+fn write(store: &mut HistoryStore, serials: RangeInclusive<u64>) {
+    serials.for_each(|serial| store.add(&task(serial)));
+    store.trim().and(store.flush()).unwrap();
 }
 
 /// Reads all pages of a search.
-fn find(archive: &mut Archive, choose: impl FnOnce(&mut HistorySearch)) -> (Vec<u64>, Vec<HistoryGap>) {
+fn find(store: &mut HistoryStore, choose: impl FnOnce(&mut HistorySearch)) -> (Vec<u64>, Vec<HistoryGap>) {
     let mut search = HistorySearch::new(37);
     choose(&mut search);
-    read_pages(search, |search| archive.search(search))
+    read_pages(search, |search| store.search(search))
 }
 
 fn read_pages(
@@ -90,31 +90,31 @@ fn read_pages(
     }
 }
 
-/// Fills the gaps of an archive from another one, as a node does. Returns the number of requests.
-fn fill(archive: &mut Archive, source: &mut Archive) -> usize {
+/// Fills the gaps of a store from another one, as a node does. Returns the number of requests.
+fn fill(store: &mut HistoryStore, source: &mut HistoryStore) -> usize {
     let mut asked = Vec::new();
-    while let Some(wanted) = archive.wanted().into_iter().find(|wanted| !asked.contains(wanted)) {
+    while let Some(wanted) = store.wanted().into_iter().find(|wanted| !asked.contains(wanted)) {
         // Small replies split the segments.
         let reply = source.fetch(Wanted { bytes: 5_000, ..wanted }).unwrap();
-        archive.fill(wanted, reply).unwrap();
+        store.fill(wanted, reply).unwrap();
         asked.push(wanted);
     }
     asked.len()
 }
 
-/// Returns an archive that has begun with a snapshot.
-fn late(serial: u64) -> (TempDir, Archive) {
-    let (data, mut archive) = fresh();
-    archive.skip(mark(serial), GapCause::Snapshot);
-    archive.flush().unwrap();
-    (data, archive)
+/// Returns a store that has begun with a snapshot.
+fn late(serial: u64) -> (TempDir, HistoryStore) {
+    let (data, mut store) = fresh();
+    store.skip(mark(serial), GapCause::Snapshot);
+    store.flush().unwrap();
+    (data, store)
 }
 
-fn erase(archive: &mut Archive, ids: &[u64]) {
+fn erase(store: &mut HistoryStore, ids: &[u64]) {
     let mut erased = TaskSet::default();
     ids.iter().for_each(|id| erased.insert(TaskId(*id), TaskId(*id)));
-    archive.set_erased(erased);
-    while archive.erase_next().unwrap() {}
+    store.set_erased(erased);
+    while store.erase_next().unwrap() {}
 }
 
 /// Returns the result of a search for all tasks up to this one.
@@ -135,10 +135,10 @@ fn forms_never_change() {
 
 #[test]
 fn each_condition_finds_its_tasks() {
-    let (_data, mut archive) = fresh();
-    write(&mut archive, 1..=300);
-    assert_eq!(find(&mut archive, |_| {}), all(300));
-    let mut found = |choose: fn(&mut HistorySearch)| find(&mut archive, choose).0;
+    let (_data, mut store) = fresh();
+    write(&mut store, 1..=300);
+    assert_eq!(find(&mut store, |_| {}), all(300));
+    let mut found = |choose: fn(&mut HistorySearch)| find(&mut store, choose).0;
     assert_eq!(found(|it| it.task = Some(TaskId(42))), [42]);
     assert_eq!(found(|it| it.job = Some("frames".into())), [207, 107, 7]);
     assert_eq!(found(|it| (it.schedule, it.stages) = (Some("nightly".into()), vec![TaskStage::Failed])), [300, 150]);
@@ -149,40 +149,40 @@ fn each_condition_finds_its_tasks() {
 
 #[test]
 fn the_log_mends_a_torn_record_and_adds_no_duplicates() {
-    let (data, mut archive) = fresh();
-    write(&mut archive, 1..=60);
+    let (data, mut store) = fresh();
+    write(&mut store, 1..=60);
     let file = &files(&data)[0];
     let bytes = fs::read(file).unwrap();
     fs::write(file, &bytes[..bytes.len() - 3]).unwrap();
 
-    let mut archive = open(&data, 1, 70);
-    archive.skip(mark(20), GapCause::Restart);
-    write(&mut archive, 21..=70);
+    let mut store = open(&data, 1, 70);
+    store.skip(mark(20), GapCause::Restart);
+    write(&mut store, 21..=70);
     assert_eq!(find(&mut open(&data, 1, 70), |_| {}), all(70));
 }
 
 #[test]
 fn a_damaged_record_costs_no_other_one() {
-    let (data, mut archive) = fresh();
-    write(&mut archive, 1..=3);
+    let (data, mut store) = fresh();
+    write(&mut store, 1..=3);
     let file = &files(&data)[0];
     let mut bytes = fs::read(file).unwrap();
     let first_input = bytes.windows(8).position(|part| part == b"xxxxxxxx").unwrap();
     bytes[first_input] = b'y';
     fs::write(file, bytes).unwrap();
 
-    let mut archive = open(&data, 1, 3);
-    write(&mut archive, 4..=4);
-    assert_eq!(find(&mut archive, |_| {}), (vec![4, 3, 2], vec![gap(GapCause::Damage, None, 2)]));
+    let mut store = open(&data, 1, 3);
+    write(&mut store, 4..=4);
+    assert_eq!(find(&mut store, |_| {}), (vec![4, 3, 2], vec![gap(GapCause::Damage, None, 2)]));
 }
 
 #[test]
 fn gaps_keep_their_causes_and_another_cluster_begins_anew() {
-    let (data, mut archive) = fresh();
-    archive.skip(mark(10), GapCause::Restart);
-    write(&mut archive, 11..=11);
-    archive.skip(mark(20), GapCause::Snapshot);
-    write(&mut archive, 21..=21);
+    let (data, mut store) = fresh();
+    store.skip(mark(10), GapCause::Restart);
+    write(&mut store, 11..=11);
+    store.skip(mark(20), GapCause::Snapshot);
+    write(&mut store, 21..=21);
 
     let mut recovered = open(&data, 2, 1_000);
     recovered.skip(mark(1_000), GapCause::Restart);
@@ -202,42 +202,42 @@ fn gaps_keep_their_causes_and_another_cluster_begins_anew() {
 
 #[test]
 fn a_flood_stays_within_the_size_and_evicts_only_its_own_class() {
-    let (data, mut archive) = fresh();
-    write(&mut archive, 1..=9_000);
+    let (data, mut store) = fresh();
+    write(&mut store, 1..=9_000);
     let size = || files(&data).iter().map(|file| fs::metadata(file).unwrap().len()).sum::<u64>();
     assert!((BYTES / 2..=BYTES).contains(&size()), "{}", size());
-    let (failed, gaps) = find(&mut archive, |it| it.stages = vec![TaskStage::Failed]);
+    let (failed, gaps) = find(&mut store, |it| it.stages = vec![TaskStage::Failed]);
     assert_eq!((failed.len(), gaps), (300, vec![]));
-    assert!(matches!(find(&mut archive, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
+    assert!(matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
 }
 
 #[test]
 fn age_removes_tasks_and_a_wrong_date_does_not() {
-    let (_data, mut archive) = fresh();
-    write(&mut archive, 1..=1);
-    archive.set_time(ClusterTime(29 * DAY_MS));
-    archive.trim().unwrap();
+    let (_data, mut store) = fresh();
+    write(&mut store, 1..=1);
+    store.set_time(ClusterTime(29 * DAY_MS));
+    store.trim().unwrap();
     let mut misdated = task(2);
     misdated.ended = Some(UnixTime(10_000 * DAY_MS));
-    archive.add(&misdated);
-    write(&mut archive, 3..=3);
-    assert_eq!(find(&mut archive, |it| it.until = Some(UnixTime(9))), (vec![3, 1], vec![]));
+    store.add(&misdated);
+    write(&mut store, 3..=3);
+    assert_eq!(find(&mut store, |it| it.until = Some(UnixTime(9))), (vec![3, 1], vec![]));
 
-    archive.set_time(ClusterTime(31 * DAY_MS));
-    archive.trim().unwrap();
-    assert_eq!(find(&mut archive, |_| {}), (vec![3, 2], vec![gap(GapCause::Removed, None, 1)]));
+    store.set_time(ClusterTime(31 * DAY_MS));
+    store.trim().unwrap();
+    assert_eq!(find(&mut store, |_| {}), (vec![3, 2], vec![gap(GapCause::Removed, None, 1)]));
 }
 
 #[test]
 fn a_short_failure_of_the_disk_loses_nothing_and_a_long_one_leaves_a_gap() {
     for (count, causes) in [(10, vec![]), (150, vec![GapCause::Disk])] {
-        let (data, mut archive) = fresh();
+        let (data, mut store) = fresh();
         let obstacle = data.path().join("history");
         fs::write(&obstacle, "").unwrap();
-        (1..=count).for_each(|serial| archive.add(&task(serial)));
-        assert!(archive.flush().is_err());
+        (1..=count).for_each(|serial| store.add(&task(serial)));
+        assert!(store.flush().is_err());
         fs::remove_file(obstacle).unwrap();
-        archive.flush().unwrap();
+        store.flush().unwrap();
         let (found, gaps) = find(&mut open(&data, 1, count), |_| {});
         assert_eq!(found.len() as u64 == count, causes.is_empty());
         assert_eq!(Vec::from_iter(gaps.iter().map(|gap| gap.cause)), causes);
@@ -249,21 +249,21 @@ fn after_any_crashes_and_damage_each_task_is_found_once_or_lies_in_a_gap_that_ca
     let (_source, mut source) = fresh();
     write(&mut source, 1..=1_400);
     for seed in 0..40 {
-        let ((data, mut archive), mut dice, mut last) = (fresh(), SmallRng::seed_from_u64(seed), 0_u64);
+        let ((data, mut store), mut dice, mut last) = (fresh(), SmallRng::seed_from_u64(seed), 0_u64);
         for _ in 0..6 {
             let written = last + dice.random_range(1..200_u64);
-            write(&mut archive, last + 1..=written);
+            write(&mut store, last + 1..=written);
             last = written + dice.random_range(0..20_u64);
-            (written + 1..=last).for_each(|serial| archive.add(&task(serial)));
+            (written + 1..=last).for_each(|serial| store.add(&task(serial)));
             damage(&files(&data), &mut dice);
             if dice.random_bool(0.5) {
                 let snapshot = last.saturating_sub(dice.random_range(0..50));
-                archive = open(&data, 1, last);
-                archive.skip(mark(snapshot), GapCause::Restart);
-                write(&mut archive, snapshot + 1..=last);
+                store = open(&data, 1, last);
+                store.skip(mark(snapshot), GapCause::Restart);
+                write(&mut store, snapshot + 1..=last);
             }
         }
-        let (found, gaps) = find(&mut archive, |_| {});
+        let (found, gaps) = find(&mut store, |_| {});
         assert!(found.is_sorted_by(|later, earlier| later > earlier), "seed {seed}");
         for Mark { serial, date } in (1..=last).map(mark) {
             let is_in_gap = gaps.iter().any(|gap| gap.from <= date && date <= gap.until);
@@ -271,8 +271,8 @@ fn after_any_crashes_and_damage_each_task_is_found_once_or_lies_in_a_gap_that_ca
         }
         // Each excerpt costs two syncs.
         if seed < 8 {
-            fill(&mut archive, &mut source);
-            assert_eq!(find(&mut archive, |_| {}), all(last), "seed {seed}");
+            fill(&mut store, &mut source);
+            assert_eq!(find(&mut store, |_| {}), all(last), "seed {seed}");
         }
     }
 }
@@ -295,8 +295,8 @@ fn damage(files: &[PathBuf], dice: &mut SmallRng) {
 fn any_damaged_sector_costs_only_its_own_records() {
     let mut dice = SmallRng::seed_from_u64(1);
     for sector in 0..16 {
-        let (data, mut archive) = fresh();
-        write(&mut archive, 1..=200);
+        let (data, mut store) = fresh();
+        write(&mut store, 1..=200);
         let file = &files(&data)[0];
         let mut bytes = fs::read(file).unwrap();
         let is_hole = dice.random_bool(0.5);
@@ -338,46 +338,46 @@ fn filling_keeps_ages_and_brings_back_nothing_expired() {
     source.trim().unwrap();
     write(&mut source, 101..=200);
 
-    let (data, mut archive) = late(200);
-    archive.set_time(ClusterTime(29 * DAY_MS));
-    fill(&mut archive, &mut source);
-    assert_eq!(find(&mut archive, |_| {}), all(200));
+    let (data, mut store) = late(200);
+    store.set_time(ClusterTime(29 * DAY_MS));
+    fill(&mut store, &mut source);
+    assert_eq!(find(&mut store, |_| {}), all(200));
 
     let rest = (Vec::from_iter((101..=200).rev()), vec![gap(GapCause::Removed, None, 100)]);
     for _restart in 0..2 {
-        archive = open(&data, 1, 200);
-        archive.set_time(ClusterTime(31 * DAY_MS));
-        archive.trim().unwrap();
-        assert!(fill(&mut archive, &mut source) <= 3 && archive.wanted().is_empty());
-        assert_eq!(find(&mut archive, |_| {}), rest);
+        store = open(&data, 1, 200);
+        store.set_time(ClusterTime(31 * DAY_MS));
+        store.trim().unwrap();
+        assert!(fill(&mut store, &mut source) <= 3 && store.wanted().is_empty());
+        assert_eq!(find(&mut store, |_| {}), rest);
     }
     let (_next, mut next) = late(200);
-    fill(&mut next, &mut archive);
+    fill(&mut next, &mut store);
     assert_eq!(find(&mut next, |_| {}), rest);
 }
 
 #[test]
 fn filling_ends_at_the_size() {
-    let ((_source, mut source), (_data, mut archive)) = (fresh(), late(1_500));
+    let ((_source, mut source), (_data, mut store)) = (fresh(), late(1_500));
     write(&mut source, 1..=1_500);
-    write(&mut archive, 1_501..=2_800);
-    fill(&mut archive, &mut source);
-    assert!(archive.wanted().is_empty());
-    assert_eq!(find(&mut archive, |it| it.schedule = Some("nightly".into())).0.len(), 56);
-    assert!(matches!(find(&mut archive, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
+    write(&mut store, 1_501..=2_800);
+    fill(&mut store, &mut source);
+    assert!(store.wanted().is_empty());
+    assert_eq!(find(&mut store, |it| it.schedule = Some("nightly".into())).0.len(), 56);
+    assert!(matches!(find(&mut store, |_| {}).1[..], [HistoryGap { cause: GapCause::Removed, from: None, .. }]));
 }
 
 #[test]
 fn an_erased_task_leaves_no_bytes_and_no_gap_and_never_returns() {
-    let ((_source, mut source), (data, mut archive)) = (fresh(), late(100));
+    let ((_source, mut source), (data, mut store)) = (fresh(), late(100));
     write(&mut source, 1..=100);
-    write(&mut archive, 101..=300);
+    write(&mut store, 101..=300);
     // They are in a gap, in a closed segment, in open ones, and still to come.
     let erased = [7, 101, 102, 299, 300, 305];
-    erase(&mut archive, &erased[..2]);
-    erase(&mut archive, &erased);
-    write(&mut archive, 301..=310);
-    fill(&mut archive, &mut source);
+    erase(&mut store, &erased[..2]);
+    erase(&mut store, &erased);
+    write(&mut store, 301..=310);
+    fill(&mut store, &mut source);
 
     let others = Vec::from_iter((1..=310).rev().filter(|serial| !erased.contains(serial)));
     assert_eq!(find(&mut open(&data, 1, 310), |_| {}), (others, vec![]));
@@ -388,13 +388,14 @@ fn an_erased_task_leaves_no_bytes_and_no_gap_and_never_returns() {
 
 #[test]
 fn a_node_without_the_log_keeps_its_files_until_they_expire() {
-    let (data, mut archive) = fresh();
-    write(&mut archive, 1..=60);
-    let mut archive = Archive::open(&data.path().join("history"), HistorySettings::default(), ClusterTime(0)).unwrap();
+    let (data, mut store) = fresh();
+    write(&mut store, 1..=60);
+    let mut store =
+        HistoryStore::open(&data.path().join("history"), HistorySettings::default(), ClusterTime(0)).unwrap();
     for (days, count) in [(29, 60), (31, 0)] {
-        archive.set_time(ClusterTime(days * DAY_MS));
-        archive.follow(Position::default()).and(archive.trim()).unwrap();
-        assert_eq!(find(&mut archive, |_| {}).0.len(), count);
+        store.set_time(ClusterTime(days * DAY_MS));
+        store.follow(Position::default()).and(store.trim()).unwrap();
+        assert_eq!(find(&mut store, |_| {}).0.len(), count);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The loop of the thread: it passes the news and the orders to the archive, sends answers, and reports failures.
+//! The loop of the thread: it passes the news and the orders to the store, sends answers, and reports failures.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,8 +8,8 @@ use protocol::state::Answer;
 use protocol::task_history::{GapCause, HistoryPage};
 use tokio::runtime::Handle;
 
-use super::archive::Archive;
 use super::feed::{Position, Round};
+use super::history_store::HistoryStore;
 use super::{HistoryFeed, HistorySettings, show_failing};
 use crate::outbound::Outbound;
 
@@ -22,14 +22,14 @@ pub(super) struct Writer {
     /// The runtime of the links.
     runtime: Handle,
     /// `None` until the node has applied an entry or given an order, and while the files cannot be read.
-    archive: Option<Archive>,
+    store: Option<HistoryStore>,
 }
 
 impl Writer {
     /// Creates the writer. Called on the thread of the actors.
     pub(super) fn new(folder: PathBuf, settings: HistorySettings, feed: HistoryFeed, outbound: Outbound) -> Self {
         show_failing(false);
-        Self { folder, settings, feed, outbound, runtime: Handle::current(), archive: None }
+        Self { folder, settings, feed, outbound, runtime: Handle::current(), store: None }
     }
 
     /// Works until the feed is closed.
@@ -52,39 +52,39 @@ impl Writer {
     }
 
     fn handle(&mut self, Round { mut news, orders, position, .. }: Round) -> io::Result<()> {
-        if self.archive.is_none() && news.is_empty() && orders.is_empty() && !position.has_state() {
+        if self.store.is_none() && news.is_empty() && orders.is_empty() && !position.has_state() {
             return Ok(());
         }
-        let mut archive = self.take_archive(position).inspect_err(|_| self.refuse_searches(&news))?;
+        let mut store = self.take_store(position).inspect_err(|_| self.refuse_searches(&news))?;
         let mut questions = Vec::new();
         for item in news.iter_mut().flatten() {
             match item {
                 TaskNews::Ended(ending) => {
                     (self.settings.interpret)(ending);
-                    archive.add(ending.abridge());
+                    store.add(ending.abridge());
                 }
-                TaskNews::Skipped(mark, cause) => archive.skip(*mark, *cause),
+                TaskNews::Skipped(mark, cause) => store.skip(*mark, *cause),
                 TaskNews::Asked(question) => questions.push(question.clone()),
             }
         }
         // A search or an order may take long, and the news have whole inputs and outputs.
         drop(news);
-        // The news of earlier rounds are lost if the archive could not be opened.
-        archive.skip(position.mark, GapCause::Disk);
-        let result = archive.trim().and(archive.flush());
-        questions.iter().for_each(|question| self.answer(question, archive.search(&question.search)));
-        orders.into_iter().for_each(|order| order(&mut archive));
-        self.archive = Some(archive);
+        // The news of earlier rounds are lost if the store could not be opened.
+        store.skip(position.mark, GapCause::Disk);
+        let result = store.trim().and(store.flush());
+        questions.iter().for_each(|question| self.answer(question, store.search(&question.search)));
+        orders.into_iter().for_each(|order| order(&mut store));
+        self.store = Some(store);
         result
     }
 
-    fn take_archive(&mut self, position: Position) -> io::Result<Archive> {
-        let mut archive = match self.archive.take() {
-            Some(archive) => archive,
-            None => Archive::open(&self.folder, self.settings, position.time)?,
+    fn take_store(&mut self, position: Position) -> io::Result<HistoryStore> {
+        let mut store = match self.store.take() {
+            Some(store) => store,
+            None => HistoryStore::open(&self.folder, self.settings, position.time)?,
         };
-        archive.follow(position)?;
-        Ok(archive)
+        store.follow(position)?;
+        Ok(store)
     }
 
     fn refuse_searches(&self, news: &[Vec<TaskNews>]) {

@@ -28,7 +28,7 @@ use protocol::{ClusterId, NodeId};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
-use crate::data::doubts::Doubts;
+use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::starting;
 use crate::data::successor_clock::warn_of_clock;
 
@@ -180,13 +180,13 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
     };
     restoration.finish(&saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
     let folder = args.data.display().to_string();
-    let doubts = Doubts::of(saved.state());
+    let in_doubt = InDoubtWork::of(saved.state());
     let restored = Restored {
         cluster: name,
         cluster_id: new.cluster.to_string(),
         node: new.node.to_string(),
         folder: &folder,
-        doubts: doubts.clone(),
+        in_doubt: in_doubt.clone(),
     };
     let report = Report::new(&args.file, &description, &saved.state().contents(), saved.state().actor_count(), bytes);
     Report { missing_results: missing.lost + missing.unexplained, ..report }.print(Some(restored), output);
@@ -195,7 +195,7 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
         let results = counted(missing.lost, "archived result");
         output.note(format!("warning: the backup lacks {results}, which the new cluster reports as lost"));
     }
-    doubts.warn(output);
+    in_doubt.warn(output);
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note(
         "note: a backup has no output files, task logs or history; to reach stored outputs, use `tenure node --store`",
@@ -340,7 +340,7 @@ struct Restored<'a> {
     node: String,
     folder: &'a str,
     #[serde(flatten)]
-    doubts: Doubts,
+    in_doubt: InDoubtWork,
 }
 
 impl Report {

@@ -1,7 +1,7 @@
 //! Commands that read or write the data folder of a node.
 
 pub(crate) mod backup;
-mod doubts;
+mod in_doubt_work;
 pub(crate) mod recover;
 pub(crate) mod start_command;
 pub(crate) mod successor_clock;

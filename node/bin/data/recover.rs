@@ -24,7 +24,7 @@ use serde::{Serialize, Serializer};
 use tenure::cluster::folder::NameFile;
 use tenure::cluster::member_file::{Known, MemberFile};
 
-use crate::data::doubts::Doubts;
+use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::starting;
 use crate::data::successor_clock::warn_of_clock;
 
@@ -55,7 +55,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if !output.is_json() {
         found.show(output);
     }
-    found.doubts.warn(output);
+    found.in_doubt.warn(output);
     warn_of_clock(&recovery.remembered.state, None, output);
     if args.dry_run {
         if output.is_json() {
@@ -112,7 +112,7 @@ struct Found<'a> {
     /// The number of archived tasks whose files the directory lacks, or has only with damage.
     missing_results: u64,
     voters: Vec<Voter>,
-    doubts: Doubts,
+    in_doubt: InDoubtWork,
 }
 
 #[derive(Serialize)]
@@ -145,7 +145,7 @@ struct Report<'a> {
     rights: u64,
     sessions: u64,
     #[serde(flatten)]
-    doubts: Doubts,
+    in_doubt: InDoubtWork,
     /// The new cluster, unless this is a dry run.
     recovered: Option<Recovered<'a>>,
 }
@@ -194,7 +194,7 @@ impl<'a> Found<'a> {
             damaged: recovery.damaged.as_deref(),
             missing_results,
             voters: remembered.voters.iter().map(voter).collect(),
-            doubts: Doubts::of(&remembered.state),
+            in_doubt: InDoubtWork::of(&remembered.state),
         }
     }
 
@@ -300,7 +300,7 @@ impl<'a> Found<'a> {
             missing_results: self.missing_results,
             rights: held.rights,
             sessions: held.sessions,
-            doubts: self.doubts.clone(),
+            in_doubt: self.in_doubt.clone(),
             recovered,
         }
     }

@@ -252,7 +252,7 @@ impl StartArgs {
         self.audit_log.as_deref().map_or(Ok(()), AuditLog::rehearse)?;
         warnings.extend(self.missing_store());
         let builder = builder(self);
-        warnings.extend(builder.doubts());
+        warnings.extend(builder.warnings());
         builder.rehearse()?;
         Ok(warnings)
     }

@@ -248,7 +248,7 @@ async fn buy(
     let mut warned = begin;
     while begin.elapsed() < timeout {
         if warned.elapsed() >= SHORT_TIMEOUT {
-            if newcomer.doubts_clocks() {
+            if newcomer.suspects_clock_skew() {
                 break;
             }
             tracing::warn!("no node has admitted this worker yet, and it keeps trying: {last}");
@@ -277,7 +277,7 @@ async fn buy(
     }
     let waited = begin.elapsed().as_secs();
     let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {waited}s"));
-    if newcomer.doubts_clocks() {
+    if newcomer.suspects_clock_skew() {
         let now = utc(unix_time());
         return Err(error
             .cause(format!("the certificate of a node is not valid by the clock of this machine, which shows {now}"))

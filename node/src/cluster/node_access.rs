@@ -65,11 +65,11 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
         Vec::new()
     }
     /// Returns true if a link has failed in the last seconds because a certificate was not valid at that time.
-    fn doubts_clocks(&self) -> bool {
+    fn suspects_clock_skew(&self) -> bool {
         false
     }
     /// Returns true if this node has dialled a node with another secret or cluster name in the last seconds.
-    fn doubts_secret(&self) -> bool {
+    fn suspects_wrong_secret(&self) -> bool {
         false
     }
     /// Returns a new join token that names these addresses, or `None` if this node cannot issue certificates.

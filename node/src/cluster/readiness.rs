@@ -67,8 +67,8 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Chec
             (None, _) => "no master is known",
         };
         let is_led = status.leader.is_some() && status.master_fresh;
-        let why = if node.doubts_clocks() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
-        let why = if node.doubts_secret() { format!("{why}; {}", waiting::SECRET) } else { why };
+        let why = if node.suspects_clock_skew() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
+        let why = if node.suspects_wrong_secret() { format!("{why}; {}", waiting::SECRET) } else { why };
         checks.push(Check::that("master", is_led, &why));
         checks.push(quorum(&status));
         if is_joined && is_led {

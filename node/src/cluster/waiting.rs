@@ -63,8 +63,8 @@ impl dyn NodeAccess {
     /// problem is visible.
     pub(crate) fn unled(&self, status: &Status, otherwise: &str) -> Diagnostic {
         let why = self.missing(status, otherwise);
-        let why = if self.doubts_secret() { with_secret(why) } else { why };
-        if self.doubts_clocks() { with_clocks(why) } else { why }
+        let why = if self.suspects_wrong_secret() { with_secret(why) } else { why };
+        if self.suspects_clock_skew() { with_clocks(why) } else { why }
     }
 
     /// Returns the nodes or data that the cluster lacks for a master, by the log, gossip and the links.

@@ -1,6 +1,6 @@
 //! The work of a node in a cluster of an earlier version.
 
-pub(crate) mod timekeeper;
+pub(crate) mod schedule_ticker;
 
 use api::diagnostic::{Code, Diagnostic};
 use axum::http::{HeaderMap, HeaderName};

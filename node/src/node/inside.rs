@@ -127,12 +127,12 @@ impl NodeAccess for Inside {
         self.keyring.as_ref().map_or_else(Vec::new, |keys| secrets::known(keys, &self.membership.members(), cluster))
     }
 
-    fn doubts_clocks(&self) -> bool {
-        self.keyring.as_ref().is_some_and(|keyring| keyring.doubts_clocks())
+    fn suspects_clock_skew(&self) -> bool {
+        self.keyring.as_ref().is_some_and(|keyring| keyring.suspects_clock_skew())
     }
 
-    fn doubts_secret(&self) -> bool {
-        self.keyring.as_ref().is_some_and(|keyring| keyring.doubts_secret())
+    fn suspects_wrong_secret(&self) -> bool {
+        self.keyring.as_ref().is_some_and(|keyring| keyring.suspects_wrong_secret())
     }
 
     fn join_token(&self, addresses: Vec<String>) -> Option<JoinToken> {

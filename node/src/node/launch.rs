@@ -49,7 +49,7 @@ use crate::cluster::reach::WithoutGossip;
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::self_check::SelfCheck;
 use crate::cluster::{gossip, joining, member_file, secrets, unheard_voters, waiting};
-use crate::compat::timekeeper;
+use crate::compat::schedule_ticker;
 use crate::files::history::History;
 use crate::files::peers::Peers;
 use crate::files::store::Store;
@@ -295,8 +295,10 @@ impl Node {
         let client = Client::new(Arc::new(local), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
-        service_thread
-            .spawn("the timekeeper", timekeeper::keep(client.clone(), identity.node, node_runtime.mastership()));
+        service_thread.spawn(
+            "the schedule ticker",
+            schedule_ticker::run(client.clone(), identity.node, node_runtime.mastership()),
+        );
         match process_watch::WatchServer::open(identity.node) {
             Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
             Err(_) if platform::is_portable() => {

@@ -1,16 +1,16 @@
-//! The files that this node has: on its shelf, or in memory if it cannot write them.
+//! The files that this node has: on its disk, or in memory if it cannot write them.
 //!
 //! # Invariants
 //!
 //! * A damaged file is replaced only by one in which more tasks are readable, or which lacks removed tasks.
-//! * A file counts as missing only after the shelf has been listed.
+//! * A file counts as missing only after the disk has been listed.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::archive_disk::{ArchiveDisk, Demand, ReadError, Space, part_of};
 use super::file::{Contents, FILE_MAX, Table};
-use super::shelf::{Demand, ReadError, Shelf, Space, part_of};
 use super::{Bundle, Catalog, FileName, FilePart};
 use crate::sorting::OrderBy as _;
 use crate::state::CHUNK_BYTES;
@@ -19,12 +19,12 @@ use crate::types::TaskId;
 /// The files of one node.
 pub(super) struct Copies<S> {
     /// `None` on a node without a disk.
-    pub(super) shelf: Option<S>,
+    pub(super) disk: Option<S>,
     pub(super) demand: Demand,
     is_listed: bool,
-    /// The files on the shelf, by their bundles.
+    /// The files on the disk, by their bundles.
     stored: BTreeMap<u64, FileCopy>,
-    /// Files on the shelf that others have replaced.
+    /// Files on the disk that others have replaced.
     garbage: Vec<FileName>,
     /// The last files that were fetched for a read, and could not be written.
     borrowed: VecDeque<(FileCopy, Bytes)>,
@@ -42,16 +42,16 @@ pub(super) struct FileCopy {
     pub(super) unreadable: u32,
 }
 
-impl<S: Shelf> Copies<S> {
-    pub(super) fn new(shelf: Option<S>) -> Self {
+impl<S: ArchiveDisk> Copies<S> {
+    pub(super) fn new(disk: Option<S>) -> Self {
         let (stored, garbage, borrowed, salvaged, table, demand) = Default::default();
-        Self { is_listed: shelf.is_none(), shelf, demand, stored, garbage, borrowed, salvaged, table }
+        Self { is_listed: disk.is_none(), disk, demand, stored, garbage, borrowed, salvaged, table }
     }
 
-    /// Finds the files on the shelf, unless that is done.
+    /// Finds the files on the disk, unless that is done.
     pub(super) fn list(&mut self) -> Result<(), String> {
-        let Some(shelf) = self.shelf.as_mut().filter(|_| !self.is_listed) else { return Ok(()) };
-        let mut found = shelf.list()?;
+        let Some(disk) = self.disk.as_mut().filter(|_| !self.is_listed) else { return Ok(()) };
+        let mut found = disk.list()?;
         // After a crash in the middle of a rewrite, the file with fewer tasks is the newer one.
         found.order_by_key(|name| std::cmp::Reverse(name.tasks));
         found.into_iter().for_each(|name| self.note(FileCopy { name, unreadable: 0 }));
@@ -67,25 +67,25 @@ impl<S: Shelf> Copies<S> {
         self.stored.is_empty() && self.garbage.is_empty()
     }
 
-    /// Returns true if the shelf has a file of this bundle, and no damage to it is known.
+    /// Returns true if the disk has a file of this bundle, and no damage to it is known.
     pub(super) fn has(&self, file: FileName) -> bool {
-        self.on_shelf(file).is_some_and(|copy| copy.unreadable == 0)
+        self.on_disk(file).is_some_and(|copy| copy.unreadable == 0)
     }
 
-    /// Returns the copy of a file on the shelf.
-    pub(super) fn on_shelf(&self, file: FileName) -> Option<FileCopy> {
+    /// Returns the copy of a file on the disk.
+    pub(super) fn on_disk(&self, file: FileName) -> Option<FileCopy> {
         self.stored.get(&file.bundle).copied().filter(|copy| copy.name.has_bundle_of(file))
     }
 
-    /// Returns the files on the shelf from this bundle on.
+    /// Returns the files on the disk from this bundle on.
     pub(super) fn files_from(&self, bundle: u64) -> impl Iterator<Item = FileName> {
         self.stored.range(bundle..).map(|(_, copy)| copy.name)
     }
 
-    /// Lists the shelf again, and notes the files that have vanished. Returns the files that an operator has added, and
+    /// Lists the disk again, and notes the files that have vanished. Returns the files that an operator has added, and
     /// whose bundles have no intact copy.
     pub(super) fn rescan(&mut self) -> Result<Vec<FileName>, String> {
-        let mut names = self.shelf.as_mut().map_or(Ok(Vec::new()), Shelf::list)?;
+        let mut names = self.disk.as_mut().map_or(Ok(Vec::new()), ArchiveDisk::list)?;
         names.order_by_key(|name| name.bundle);
         for copy in self.stored.values_mut() {
             let of_bundle = &names[names.partition_point(|name| name.bundle < copy.name.bundle)..];
@@ -93,23 +93,23 @@ impl<S: Shelf> Copies<S> {
                 copy.unreadable = copy.name.tasks.max(1);
             }
         }
-        names.retain(|name| self.on_shelf(*name).is_none_or(|copy| copy.unreadable > 0 && copy.name != *name));
+        names.retain(|name| self.on_disk(*name).is_none_or(|copy| copy.unreadable > 0 && copy.name != *name));
         Ok(names)
     }
 
-    /// Returns the number of files on the shelf.
+    /// Returns the number of files on the disk.
     pub(super) fn len(&self) -> usize {
         self.stored.len()
     }
 
     /// Reads a file that [`Self::rescan`] has found.
     pub(super) fn read_added(&mut self, name: FileName) -> Option<Bytes> {
-        self.shelf.as_mut()?.read(name, 0, FILE_MAX).ok()
+        self.disk.as_mut()?.read(name, 0, FILE_MAX).ok()
     }
 
-    /// Returns the best copy of a file. One in memory was fetched because the shelf had no better one.
+    /// Returns the best copy of a file. One in memory was fetched because the disk had no better one.
     pub(super) fn best(&self, file: FileName) -> Option<FileCopy> {
-        self.in_memory(file).map(|(copy, _)| *copy).or_else(|| self.on_shelf(file))
+        self.in_memory(file).map(|(copy, _)| *copy).or_else(|| self.on_disk(file))
     }
 
     /// Returns true if the best copy of a file is only in memory.
@@ -118,18 +118,18 @@ impl<S: Shelf> Copies<S> {
     }
 
     pub(super) fn space(&mut self) -> Option<Space> {
-        Some(self.shelf.as_mut()?.space(self.demand))
+        Some(self.disk.as_mut()?.space(self.demand))
     }
 
     /// Writes the file of a bundle. A new one must fit into the budget.
     pub(super) fn write(&mut self, copy: FileCopy, content: &[u8]) -> Result<(), String> {
         self.list()?;
         let is_replacement = self.stored.contains_key(&copy.name.bundle);
-        let shelf = self.shelf.as_mut().ok_or("this node has no data directory")?;
+        let disk = self.disk.as_mut().ok_or("this node has no data directory")?;
         if !is_replacement {
-            check_budget(shelf.space(self.demand), content.len() as u64)?;
+            check_budget(disk.space(self.demand), content.len() as u64)?;
         }
-        shelf.write(copy.name, content, is_replacement)?;
+        disk.write(copy.name, content, is_replacement)?;
         self.borrowed.retain(|(borrowed, _)| !borrowed.name.has_bundle_of(copy.name));
         self.note(copy);
         self.collect_garbage()
@@ -143,7 +143,7 @@ impl<S: Shelf> Copies<S> {
         (self.salvaged, self.table) = (None, None);
     }
 
-    /// Combines a fetched file with the best copy of this node. Returns the result, unless the shelf already has one
+    /// Combines a fetched file with the best copy of this node. Returns the result, unless the disk already has one
     /// that is as good.
     pub(super) fn combine(&mut self, name: FileName, content: Bytes) -> Option<(FileCopy, Bytes)> {
         let fetched = Contents::decode(name, &content).ok()?;
@@ -165,13 +165,13 @@ impl<S: Shelf> Copies<S> {
         is_improvement.then(|| (FileCopy { name, unreadable }, combined.encode(name).into()))
     }
 
-    /// Reads the whole file on the shelf, and notes its condition. It also finds a file that an operator has put back.
+    /// Reads the whole file on the disk, and notes its condition. It also finds a file that an operator has put back.
     /// Returns the size of its intact frames in bytes.
     pub(super) fn check(&mut self, file: FileName) -> Result<u64, String> {
-        let known = self.on_shelf(file);
+        let known = self.on_disk(file);
         let name = known.map_or(file, |copy| copy.name);
-        let Some(shelf) = self.shelf.as_mut().filter(|_| self.is_listed) else { return Ok(0) };
-        let (unreadable, bytes) = match Contents::read(name, &mut |offset, len| shelf.read(name, offset, len)) {
+        let Some(disk) = self.disk.as_mut().filter(|_| self.is_listed) else { return Ok(0) };
+        let (unreadable, bytes) = match Contents::read(name, &mut |offset, len| disk.read(name, offset, len)) {
             Ok(contents) => (contents.unreadable(), contents.bytes()),
             Err(ReadError::Failed(why)) => return Err(why),
             Err(ReadError::Missing) if known.is_none() => return Ok(0),
@@ -201,15 +201,15 @@ impl<S: Shelf> Copies<S> {
         self.collect_garbage()
     }
 
-    /// Returns true if the file on the shelf has tasks that were removed from its bundle.
+    /// Returns true if the file on the disk has tasks that were removed from its bundle.
     pub(super) fn has_removed_tasks(&self, file: FileName) -> bool {
-        self.on_shelf(file).is_some_and(|copy| copy.name.tasks > file.tasks)
+        self.on_disk(file).is_some_and(|copy| copy.name.tasks > file.tasks)
     }
 
     /// Writes a file again, without the tasks that were removed from its bundle. Its other tasks stay as they are,
     /// whether they are readable or not.
     pub(super) fn rewrite(&mut self, file: FileName, catalog: &Catalog) -> Result<(), String> {
-        let Some(old) = self.on_shelf(file) else { return Ok(()) };
+        let Some(old) = self.on_disk(file) else { return Ok(()) };
         let best = self.best(file).unwrap_or(old);
         let mut contents = match self.contents(best.name) {
             Ok(contents) => contents,
@@ -272,7 +272,7 @@ impl<S: Shelf> Copies<S> {
         if let Some((_, content)) = self.in_memory(name) {
             return Ok(part_of(content, offset, len));
         }
-        self.shelf.as_mut().ok_or(ReadError::Missing)?.read(name, offset, len.min(FILE_MAX))
+        self.disk.as_mut().ok_or(ReadError::Missing)?.read(name, offset, len.min(FILE_MAX))
     }
 
     fn in_memory(&self, file: FileName) -> Option<&(FileCopy, Bytes)> {
@@ -288,14 +288,14 @@ impl<S: Shelf> Copies<S> {
     }
 
     fn note_error(&mut self, file: FileName, error: &ReadError) {
-        if let (Some(copy), ReadError::Missing | ReadError::Damaged) = (self.on_shelf(file), error) {
+        if let (Some(copy), ReadError::Missing | ReadError::Damaged) = (self.on_disk(file), error) {
             self.stored.insert(file.bundle, FileCopy { unreadable: copy.unreadable.max(1), ..copy });
         }
     }
 
     fn collect_garbage(&mut self) -> Result<(), String> {
-        while let Some((&name, shelf)) = self.garbage.last().zip(self.shelf.as_mut()) {
-            shelf.remove(name)?;
+        while let Some((&name, disk)) = self.garbage.last().zip(self.disk.as_mut()) {
+            disk.remove(name)?;
             self.garbage.pop();
         }
         Ok(())

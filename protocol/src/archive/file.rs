@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use super::shelf::{ReadError, part_of};
+use super::archive_disk::{ReadError, part_of};
 use super::{FileName, FilePart, Frame};
 use crate::types::TaskId;
 

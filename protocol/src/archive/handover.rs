@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::copies::Copies;
-use super::{FileName, Message, Shelf};
+use super::{ArchiveDisk, FileName, Message};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Nanos, NodeId};
@@ -39,7 +39,7 @@ impl Handover {
         &mut self,
         now: Nanos,
         master: Option<NodeId>,
-        copies: &Copies<impl Shelf>,
+        copies: &Copies<impl ArchiveDisk>,
         effects: &mut Effects,
     ) -> Nanos {
         let unconfirmed = |first| copies.files_from(first).find(|file| !self.confirmed.contains(&file.bundle));
@@ -63,7 +63,7 @@ impl Handover {
         &mut self,
         now: Nanos,
         master: Option<NodeId>,
-        copies: &mut Copies<impl Shelf>,
+        copies: &mut Copies<impl ArchiveDisk>,
     ) -> Result<(), String> {
         if now < self.delete_from {
             Ok(())

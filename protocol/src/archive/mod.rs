@@ -1,15 +1,15 @@
 //! The files of the [archive](state::archive): how each node with the log writes, reads and repairs its copy.
 //!
-//! The replica passes [`Work`] to a [`Keeper`], which runs on a thread of its own and is the only user of the files. The
-//! keeper reports what it has written, and the leader logs what a quorum has reported. So a slow or full disk delays no
-//! heartbeat and no write of the log.
+//! The replica passes [`Work`] to a [`Archiver`], which runs on a thread of its own and is the only user of the files.
+//! The archiver reports what it has written, and the leader logs what a quorum has reported. So a slow or full disk
+//! delays no heartbeat and no write of the log.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `file` | the format of a file |
-//! | `shelf` | the interface to the disk |
+//! | `archive_disk` | the interface to the disk |
 //! | `copies` | the files that this node has |
-//! | `keeper` | keeping those files equal to the catalog, and answering reads |
+//! | `archiver` | keeping those files equal to the catalog, and answering reads |
 //! | `fetcher` | getting missing files from other nodes |
 //! | `scrubber` | the slow check of all files |
 //! | `size_limit` | the size of old results that a disk can hold |
@@ -18,20 +18,20 @@
 //!
 //! # Invariants
 //!
-//! * A keeper reports a file only after it is durable (A1 in `docs/internals/rules.md`).
+//! * An archiver reports a file only after it is durable (A1 in `docs/internals/rules.md`).
 //! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content.
 //!   A short disk lowers the size limit in the log instead (A4).
 //! * A task that the catalog lists is read, or reported as lost. It never looks expired (A5).
 
+mod archive_disk;
+mod archiver;
 mod backup_check;
 mod backup_cursor;
 mod copies;
 mod fetcher;
 mod file;
 mod handover;
-mod keeper;
 mod scrubber;
-mod shelf;
 mod size_limit;
 #[cfg(test)]
 mod tests;
@@ -41,11 +41,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 pub use state::archive::*;
 
+pub use self::archive_disk::{ArchiveDisk, Demand, MemoryDisk, ReadError, Space};
+pub use self::archiver::{Archiver, Health};
 pub use self::backup_check::{BackupCheck, MissingResults};
 pub use self::backup_cursor::BackupCursor;
 pub use self::file::{Assembly, Contents, count_unreadable};
-pub use self::keeper::{Health, Keeper};
-pub use self::shelf::{Demand, MemoryShelf, ReadError, Shelf, Space};
 use crate::client::{Denied, Origin, Response};
 use crate::effects::Effects;
 use crate::state::Answer;
@@ -54,7 +54,7 @@ use crate::types::NodeId;
 /// A message about the archive. Each may be lost or repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// From a keeper to its replica, and from there to the leader.
+    /// From an archiver to its replica, and from there to the leader.
     Report(Report),
     /// Asks for a part of the file of a bundle.
     Want {
@@ -67,7 +67,7 @@ pub enum Message {
     Part(FilePart),
     /// The answer of a node that does not.
     Lacks(FileName),
-    /// From a keeper to its own replica, which shows them in [`ArchiveStats`].
+    /// From an archiver to its own replica, which shows them in [`ArchiveStats`].
     Losses(Losses),
     /// From a node that no longer holds the log to the master: it wants to delete this file. Since cluster version 11.
     Offer(FileName),
@@ -97,18 +97,18 @@ pub struct Report {
     pub settings: ArchiveSettings,
 }
 
-/// One item of work from a replica for its keeper.
+/// One item of work from a replica for its archiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Work {
     /// The catalog or the nodes have changed. It makes earlier items of this kind needless.
     Follow(Box<View>),
     /// A client reads.
     Read(Box<Question>),
-    /// Another keeper has sent a message.
+    /// Another archiver has sent a message.
     Message(NodeId, Message),
 }
 
-/// The facts from the replica that a keeper needs.
+/// The facts from the replica that an archiver needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct View {
     pub(crate) catalog: Catalog,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::archive_disk::ArchiveDisk;
 use super::copies::Copies;
-use super::shelf::Shelf;
 use crate::types::Nanos;
 
 /// The position of the check.
@@ -24,8 +24,8 @@ impl Scrubber {
     }
 
     /// Checks one file if that is due. Returns true if it has found new damage.
-    pub(super) fn step(&mut self, now: Nanos, copies: &mut Copies<impl Shelf>) -> Result<bool, String> {
-        if self.due_at == Nanos::NEVER && copies.shelf.is_some() {
+    pub(super) fn step(&mut self, now: Nanos, copies: &mut Copies<impl ArchiveDisk>) -> Result<bool, String> {
+        if self.due_at == Nanos::NEVER && copies.disk.is_some() {
             self.due_at = now + FIRST_PASS_AFTER;
         }
         if now < self.due_at {

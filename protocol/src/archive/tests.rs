@@ -1,4 +1,4 @@
-//! Tests of the file format. The cluster's simulator has the keepers, and `tests/files/archive.rs` has real disks.
+//! Tests of the file format. The cluster's simulator has the archivers, and `tests/files/archive.rs` has real disks.
 
 use bytes::Bytes;
 

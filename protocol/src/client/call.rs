@@ -117,7 +117,7 @@ impl Call {
     }
 
     /// Returns the number of tries that may have been done.
-    pub(super) fn doubts(&self) -> u32 {
+    pub(super) fn tries_in_doubt(&self) -> u32 {
         self.sent - self.refused
     }
 
@@ -129,7 +129,7 @@ impl Call {
 
     /// Returns true if this is a write that may have been done.
     pub(super) fn may_be_applied(&self) -> bool {
-        matches!(self.purpose, Purpose::Write { .. }) && self.doubts() > 0
+        matches!(self.purpose, Purpose::Write { .. }) && self.tries_in_doubt() > 0
     }
 
     /// Returns the pause before the next try. Pauses become longer with each try. They depend on the call's number, so

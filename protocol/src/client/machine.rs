@@ -448,7 +448,7 @@ impl Client {
     /// task submission fails as busy; other writes keep their place, because there may still be room for them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(Call { purpose: Purpose::Write { operation, .. }, .. }) =
-            self.asked.get(&number).map(Box::as_ref).filter(|call| call.doubts() == 0)
+            self.asked.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
         else {
             return;
         };
@@ -464,7 +464,7 @@ impl Client {
     /// Otherwise its outcome is unknown.
     fn on_expired(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
-        let doubts = call.doubts();
+        let doubts = call.tries_in_doubt();
         match call.purpose {
             Purpose::Write { place: Some((session, _)), .. } => {
                 self.lose(session);

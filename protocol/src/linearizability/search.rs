@@ -129,7 +129,7 @@ impl<'a, M: Model> Search<'a, M> {
                     return None;
                 }
                 let first = step.first;
-                let doubts = self.doubts(first);
+                let doubts = self.acts_in_doubt(first);
                 self.path.last_mut().expect("as above").next = doubts;
                 continue;
             };
@@ -206,7 +206,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Returns the acts of unknown outcome that may follow. Of acts with the same effect, it returns only the first.
-    fn doubts(&self, first: usize) -> Vec<usize> {
+    fn acts_in_doubt(&self, first: usize) -> Vec<usize> {
         let first_end = self.acts[self.first_to_end(first)].end.unwrap_or(u64::MAX);
         let mut found: Vec<usize> = Vec::new();
         for &place in self.doubtful.iter().filter(|place| !self.done.doubtful.has(**place)) {

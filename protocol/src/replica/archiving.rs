@@ -1,5 +1,5 @@
-//! The replica's part in the [archive](crate::archive): it passes work to its keeper, and as leader it turns the reports
-//! of all keepers into commands.
+//! The replica's part in the [archive](crate::archive): it passes work to its archiver, and as leader it turns the
+//! reports of all archivers into commands.
 //!
 //! # Invariants
 //!
@@ -23,14 +23,14 @@ use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
 use crate::version::Version;
 
-/// The work for the keeper, and the reports of all keepers.
+/// The work for the archiver, and the reports of all archivers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Archiving {
-    /// The work that the caller has not taken yet. `None` if this node has no keeper.
+    /// The work that the caller has not taken yet. `None` if this node has no archiver.
     work: Option<Vec<Work>>,
-    /// The stamp of the catalog, the quota and the nodes that the keeper was told last.
+    /// The stamp of the catalog, the quota and the nodes that the archiver was told last.
     told: Option<((u64, u64), Holders)>,
-    /// The losses that the keeper of this node has found.
+    /// The losses that the archiver of this node has found.
     losses: Losses,
     /// The report of this node, and those that it has got as the leader of `epoch`.
     reports: BTreeMap<NodeId, Report>,
@@ -46,12 +46,12 @@ pub(super) struct Archiving {
 }
 
 impl Replica {
-    /// Begins to collect work for a keeper of the archive. Call it before the first step.
+    /// Begins to collect work for an archiver of the archive. Call it before the first step.
     pub fn follow_archive(&mut self) {
         self.archiving.work = Some(Vec::new());
     }
 
-    /// Returns the work for the keeper since the last call.
+    /// Returns the work for the archiver since the last call.
     pub fn take_archive_work(&mut self) -> Vec<Work> {
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
         let master =

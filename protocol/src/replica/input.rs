@@ -40,7 +40,7 @@ pub enum Input {
         /// The message.
         message: image::Message,
     },
-    /// A message about the archive, from another replica or from the keeper of this node's files.
+    /// A message about the archive, from another replica or from the archiver of this node's files.
     Archive {
         /// The authenticated sender.
         from: NodeId,

@@ -209,7 +209,7 @@ pub struct Replica {
     untold: Option<Untold>,
     /// News for the task history, if this node keeps one.
     task_news: Option<Vec<TaskNews>>,
-    /// The work for the keeper of the archive, and the reports of all keepers.
+    /// The work for the archiver, and the reports of all archivers.
     archiving: Archiving,
     /// Recent events of the cluster, for clients that read them.
     event_history: EventHistory,

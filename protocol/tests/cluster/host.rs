@@ -30,7 +30,7 @@ use crate::checks::resources::Holder;
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
-use crate::world::archive::{ArchiveDisk, KeeperThread};
+use crate::world::archive::{ArchiverThread, SharedDisk};
 use crate::world::programs::Relayed;
 use crate::world::resources::offered;
 
@@ -128,8 +128,8 @@ pub struct Machines {
     pub gate: DiskGate,
     /// The ZooKeeper server, on the nodes of some runs.
     pub server: Option<Box<Server>>,
-    /// The keeper of the archive, on the nodes of some runs.
-    pub keeper: Option<Box<KeeperThread>>,
+    /// The archiver, on the nodes of some runs.
+    pub archiver: Option<Box<ArchiverThread>>,
 }
 
 /// A disk with a queue. All batches that wait when a sync begins are synced together.
@@ -137,7 +137,7 @@ pub struct Disk {
     /// The synced data.
     pub durable: Durable,
     /// The files of the archive.
-    pub archive: ArchiveDisk,
+    pub archive: SharedDisk,
     /// Batches that were written but not synced, oldest first.
     pub waiting: VecDeque<Persist>,
     /// Number of these batches that the present sync covers.
@@ -166,7 +166,7 @@ impl Disk {
     fn empty(id: NodeId) -> Self {
         Self {
             durable: Durable::fresh(id, Incarnation(0)),
-            archive: ArchiveDisk::default(),
+            archive: SharedDisk::default(),
             images: VecDeque::new(),
             batches: (0, 0),
             is_imaging: false,
@@ -325,7 +325,7 @@ impl Host {
             client,
             gate: DiskGate::default(),
             server: None,
-            keeper: None,
+            archiver: None,
         };
         if self.is_node {
             machines.replica = Some(Replica::new(

@@ -185,7 +185,11 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (State(IntervalStaysAhead), "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
     (Machine(IgnoresDepths), "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
     (Machine(HasNoExtraSlot), "I13", include_str!("scripts/hooks/m13_a_command_gets_an_extra_slot.txt")),
-    (Machine(LendsToKeepers), "M14", include_str!("scripts/parents/m14_a_loan_opens_no_further_keeper.txt")),
+    (
+        Machine(LendsToResourceHolders),
+        "M14",
+        include_str!("scripts/parents/m14_a_loan_admits_no_further_resource_holder.txt"),
+    ),
     (Machine(EndsWithoutChildren), "I13", include_str!("scripts/parents/d42_a_draining_node_runs_children.txt")),
     (Machine(LendsOnlyToChildren), "I13", include_str!("scripts/parents/d41_an_idle_slot_goes_to_any_task.txt")),
     (Machine(KeepsPrefetched), "D43", include_str!("scripts/outside_workers/d43_a_prefetched_task_goes_back.txt")),

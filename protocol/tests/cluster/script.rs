@@ -464,7 +464,7 @@ impl Stage {
             }
             "repairs" => {
                 let at = self.host(words.plain[1]);
-                format!("{}: {}", words.plain[1], self.world.archive_health(at).expect("it has a keeper"))
+                format!("{}: {}", words.plain[1], self.world.archive_health(at).expect("it has an archiver"))
             }
             "deaths" => {
                 let view = self.world.check.oracle.state.master_view(protocol::Epoch(0));

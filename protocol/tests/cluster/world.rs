@@ -153,7 +153,7 @@ pub(crate) enum Happening {
     Corrected,
     /// An operation on a snapshot ends.
     Imaged { at: usize, run: u64 },
-    /// The keeper of the archive takes a step.
+    /// The archiver takes a step.
     Keep { at: usize, run: u64, due: u64 },
     /// A handler ends.
     Handled { at: usize, run: u64, fence: Fence, outcome: Outcome },
@@ -364,7 +364,7 @@ impl World {
             }
             Happening::Keep { at, run, due } => {
                 if self.hosts[at].run == run {
-                    self.step_keeper(at, due);
+                    self.step_archiver(at, due);
                 }
             }
             Happening::Handled { at, run, fence, outcome } => {
@@ -468,7 +468,7 @@ impl World {
         self.hosts[at].start(&self.setup, self.time, seed);
         self.tell(at, || "starts".into());
         self.use_errands(at);
-        self.start_keeper(at);
+        self.start_archiver(at);
         if let Some(replica) = self.hosts[at].replica_mut() {
             self.endings.start(at, replica);
         }
@@ -530,7 +530,7 @@ impl World {
             if part == Part::Replica {
                 self.feed_gateway(at, now);
                 self.run_errands(at);
-                self.feed_keeper(at);
+                self.feed_archiver(at);
             }
             self.carry_out(at, part, &mut effects);
             if part == Part::Replica {

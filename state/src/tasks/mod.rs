@@ -27,11 +27,11 @@ pub use self::definition::packed_options::PackedOptions;
 pub use self::definition::requirements::Requirements;
 pub use self::definition::{Options, TaskDefinition};
 use self::features::acknowledged::Acknowledged;
-pub(super) use self::features::doubts::Doubt;
-use self::features::doubts::Doubts;
-pub use self::features::doubts::{HeldQuery, HeldVerdict};
 use self::features::erasures::ErasedTasks;
 use self::features::hooks::DeadHooks;
+pub(super) use self::features::in_doubt_marks::InDoubtMark;
+use self::features::in_doubt_marks::InDoubtMarks;
+pub use self::features::in_doubt_marks::{HeldQuery, HeldVerdict};
 use self::features::jobs::Jobs;
 use self::features::limits::permits::Permits;
 pub(super) use self::features::limits::permits::{LimitedTask, PermitSeat, Window};
@@ -103,7 +103,7 @@ pub struct Tasks {
     unmet: UnmetNeeds,
     runners: Runners,
     reports: Reports,
-    doubts: Doubts,
+    in_doubt: InDoubtMarks,
     acknowledged: Acknowledged,
     erased: ErasedTasks,
     uploads: Uploads,

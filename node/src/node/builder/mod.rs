@@ -1,10 +1,10 @@
 //! Settings of a node before it starts.
 
 mod checks;
-mod doubts;
 mod environment;
 mod rehearsal;
 mod resources;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -576,7 +576,7 @@ impl Builder {
         if self.reads_environment {
             self = self.overridden_by(|name| std::env::var_os(name)).map_err(StartError::new)?;
         }
-        for Diagnostic { message, hint, .. } in self.doubts() {
+        for Diagnostic { message, hint, .. } in self.warnings() {
             tracing::warn!(remedy = hint, "{message}");
         }
         let plan = self.plan().map_err(StartError::new)?;

@@ -139,7 +139,7 @@ mod tests {
     fn a_node_with_all_labels_starts_with_a_warning() {
         let mut builder = (0..63).fold(plain(), |builder, number| builder.label(format!("label{number}"), "yes"));
         assert!(builder.check().is_ok());
-        assert_eq!(builder.doubts().len(), 1);
+        assert_eq!(builder.warnings().len(), 1);
     }
 
     #[test]

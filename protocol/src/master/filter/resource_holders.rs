@@ -89,8 +89,10 @@ impl<'a> ResourceHolders<'a> {
     }
 
     fn margin(&self, requirements: &Requirements) -> Option<Margin> {
-        let room =
-            self.offer.keeper_room.filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToKeepers))?;
+        let room = self
+            .offer
+            .keeper_room
+            .filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToResourceHolders))?;
         let own = Load { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
         if self.all.leaves(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {

@@ -28,7 +28,10 @@ impl ResourceHolderBounds {
             let all = resource_holders(grant.session, &state.master_view(Epoch(0)));
             let used: u64 = all.into_iter().filter(counts).map(|it| it.resources.cpus).sum();
             if used > most {
-                return Err(format!("M14 the keepers of one depth have {used} of {most} processors at {}", grant.node));
+                return Err(format!(
+                    "M14 the resource holders of one depth have {used} of {most} processors at {}",
+                    grant.node
+                ));
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! The keepers of the archive, with disks that are slow, full, unreadable or damaged at times, and the laws of the
+//! The archivers, with disks that are slow, full, unreadable or damaged at times, and the laws of the
 //! archive (A1, A2, A5).
 
 use std::cell::RefCell;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::archive::{
-    ArchiveMode, ArchiveSettings, Bundle, Contents, Demand, FileName, Keeper, MemoryShelf, ReadError, Shelf, Space,
-    Work,
+    ArchiveDisk, ArchiveMode, ArchiveSettings, Archiver, Bundle, Contents, Demand, FileName, MemoryDisk, ReadError,
+    Space, Work,
 };
 use protocol::state::{Answer, Query, RefusalCode, Refused, TaskState};
 
@@ -17,11 +17,11 @@ use crate::host::Disk;
 
 /// The files of the archive on a disk. They outlive the process.
 #[derive(Clone, Default)]
-pub struct ArchiveDisk(pub Rc<RefCell<MemoryShelf>>);
+pub struct SharedDisk(pub Rc<RefCell<MemoryDisk>>);
 
-/// The keeper of a process, with the work that waits for it.
-pub struct KeeperThread {
-    keeper: Keeper<ArchiveDisk>,
+/// The archiver of a process, with the work that waits for it.
+pub struct ArchiverThread {
+    archiver: Archiver<SharedDisk>,
     inbox: Vec<Work>,
     /// The time of its next step.
     due: u64,
@@ -45,7 +45,7 @@ impl Options {
 }
 
 impl World {
-    pub(super) fn start_keeper(&mut self, at: usize) {
+    pub(super) fn start_archiver(&mut self, at: usize) {
         let (host, is_wanted) = (&mut self.hosts[at], self.options.has_archive);
         let settings =
             ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
@@ -54,52 +54,52 @@ impl World {
             && let Some(replica) = &mut machines.replica
         {
             replica.follow_archive();
-            let keeper = Keeper::new(id, settings, Some(disk));
-            machines.keeper = Some(Box::new(KeeperThread { keeper, inbox: Vec::new(), due: u64::MAX }));
+            let archiver = Archiver::new(id, settings, Some(disk));
+            machines.archiver = Some(Box::new(ArchiverThread { archiver, inbox: Vec::new(), due: u64::MAX }));
         }
     }
 
-    /// Passes the work of the last step on to the keeper, which may take long to get to it.
-    pub(super) fn feed_keeper(&mut self, at: usize) {
+    /// Passes the work of the last step on to the archiver, which may take long to get to it.
+    pub(super) fn feed_archiver(&mut self, at: usize) {
         let work = self.hosts[at].replica_mut().map(replica::Replica::take_archive_work).unwrap_or_default();
         if work.is_empty() {
             return;
         }
         let is_slow = !self.is_calm && self.seen.is_none() && self.dice.happens(100);
         let due = self.time + self.dice.between(MS / 10, if is_slow { 2 * SECOND } else { 5 * MS });
-        if let Some(thread) = self.keeper_of(at) {
+        if let Some(thread) = self.archiver_of(at) {
             thread.inbox.extend(work);
-            self.wake_keeper(at, due);
+            self.wake_archiver(at, due);
         }
     }
 
-    pub(super) fn step_keeper(&mut self, at: usize, due: u64) {
-        if self.keeper_of(at).is_none_or(|thread| thread.due != due) {
+    pub(super) fn step_archiver(&mut self, at: usize, due: u64) {
+        if self.archiver_of(at).is_none_or(|thread| thread.due != due) {
             return;
         }
         // A script decides itself which disks are full.
         if self.seen.is_none() && (self.is_calm || self.dice.happens(50)) {
-            let mut shelf = self.hosts[at].disk.archive.0.borrow_mut();
-            shelf.is_full = !self.is_calm && self.dice.happens(300);
-            shelf.is_unreadable = !self.is_calm && self.dice.happens(100);
-            shelf.budget = (!self.is_calm && self.dice.happens(200)).then(|| self.dice.between(0, 20_000));
+            let mut disk = self.hosts[at].disk.archive.0.borrow_mut();
+            disk.is_full = !self.is_calm && self.dice.happens(300);
+            disk.is_unreadable = !self.is_calm && self.dice.happens(100);
+            disk.budget = (!self.is_calm && self.dice.happens(200)).then(|| self.dice.between(0, 20_000));
         }
         if self.seen.is_none() && !self.is_calm && self.dice.happens(10) {
             self.damage_any_frame(at);
         }
         let (now, mut effects) = (self.hosts[at].local(self.time), Effects::new());
         let only_here = if self.seen.is_some() { self.tasks_that_no_voter_has(at) } else { Vec::new() };
-        let thread = self.keeper_of(at).expect("checked above");
-        thread.keeper.step(now, std::mem::take(&mut thread.inbox), &mut effects);
+        let thread = self.archiver_of(at).expect("checked above");
+        thread.archiver.step(now, std::mem::take(&mut thread.inbox), &mut effects);
         thread.due = u64::MAX;
-        let deadline = thread.keeper.next_deadline();
+        let deadline = thread.archiver.next_deadline();
         if let Some((_, task)) = only_here.iter().find(|(file, task)| !self.hosts[at].disk.can_read(*file, *task)) {
             self.judge(Err(format!("A2 n{} has deleted the last intact copy of {task}", at + 1)));
         }
         for outgoing in effects.send {
             self.transmit(at, outgoing.to, outgoing.body);
         }
-        self.wake_keeper(at, self.hosts[at].global(deadline).max(self.time + MS));
+        self.wake_archiver(at, self.hosts[at].global(deadline).max(self.time + MS));
     }
 
     /// Returns the archived tasks that this host can read, but no voter. Only scripts check that these survive, because
@@ -115,9 +115,9 @@ impl World {
     }
 
     fn damage_any_frame(&mut self, at: usize) {
-        let mut shelf = self.hosts[at].disk.archive.0.borrow_mut();
-        let choice = self.dice.between(0, shelf.files.len() as u64) as usize;
-        let Some((name, content)) = shelf.files.iter_mut().nth(choice) else { return };
+        let mut disk = self.hosts[at].disk.archive.0.borrow_mut();
+        let choice = self.dice.between(0, disk.files.len() as u64) as usize;
+        let Some((name, content)) = disk.files.iter_mut().nth(choice) else { return };
         let damaged = flipped(content, self.dice.between(0, content.len() as u64) as usize);
         // Damage to the table would cost the whole file.
         if let Ok(contents) = Contents::decode(*name, &damaged) {
@@ -126,16 +126,16 @@ impl World {
         }
     }
 
-    fn wake_keeper(&mut self, at: usize, due: u64) {
+    fn wake_archiver(&mut self, at: usize, due: u64) {
         let run = self.hosts[at].run;
-        if let Some(thread) = self.keeper_of(at).filter(|thread| due < thread.due) {
+        if let Some(thread) = self.archiver_of(at).filter(|thread| due < thread.due) {
             thread.due = due;
             self.queue.add(due, Happening::Keep { at, run, due });
         }
     }
 
-    fn keeper_of(&mut self, at: usize) -> Option<&mut KeeperThread> {
-        self.hosts[at].machines.as_mut()?.keeper.as_deref_mut()
+    fn archiver_of(&mut self, at: usize) -> Option<&mut ArchiverThread> {
+        self.hosts[at].machines.as_mut()?.archiver.as_deref_mut()
     }
 
     /// Returns the files whose tasks have left memory, each with the serial number of its bundle.
@@ -198,7 +198,7 @@ impl World {
         let voters = Vec::from_iter((0..self.hosts.len()).filter(|at| self.is_voter(&self.hosts[*at])));
         let done = (1..).map(TaskId).zip(&self.check.oracle.tasks).filter(|(_, task)| task.has_result);
         let mut reads = Vec::from_iter(done.flat_map(|(task, _)| voters.iter().map(move |at| (*at, task))));
-        // A keeper needs some time to repair a file in which a read has found damage, or to give it up.
+        // An archiver needs some time to repair a file in which a read has found damage, or to give it up.
         for _ in 0..seconds {
             for (at, task) in std::mem::take(&mut reads) {
                 if !self.reads_archived(at, task)? {
@@ -218,7 +218,7 @@ impl World {
         let Some(state) = self.hosts[at].replica().map(replica::Replica::state) else { return Ok(true) };
         let Some(bundle) = state.catalog().bundle_of(task).cloned() else { return Ok(true) };
         let read = state.archive_read(&Query::Task(task), &Answer::Refused(Refused::NotFound));
-        let answer = read.expect("it is archived").answer(&mut self.keeper_of(at).expect("it runs").keeper);
+        let answer = read.expect("it is archived").answer(&mut self.archiver_of(at).expect("it runs").archiver);
         let can_read =
             |host: &Host| self.is_voter(host) && bundle.file().is_some_and(|it| host.disk.can_read(it, task));
         let is_lost = self.check.oracle.damaged.contains(&task) && !self.hosts.iter().any(can_read);
@@ -236,17 +236,17 @@ impl World {
         let file = self.check.oracle.state.catalog().bundle_of(task).and_then(Bundle::file).expect("an archived task");
         let disk = &self.hosts[at].disk;
         let name = disk.copy_of(file).expect("the node has the file");
-        let mut shelf = disk.archive.0.borrow_mut();
-        let content = shelf.files.get_mut(&name).expect("it was just found");
+        let mut disk = disk.archive.0.borrow_mut();
+        let content = disk.files.get_mut(&name).expect("it was just found");
         let hits =
             |it: &Bytes| Contents::decode(name, it).is_ok_and(|it| it.damaged_tasks().any(|other| other == task));
         *content = (0..content.len()).map(|place| flipped(content, place)).find(hits).expect("the file has the task");
         self.check.oracle.damaged.insert(task);
     }
 
-    /// Returns the repairs and the losses that the keeper of a node has counted, for a script.
+    /// Returns the repairs and the losses that the archiver of a node has counted, for a script.
     pub fn archive_health(&mut self, at: usize) -> Option<String> {
-        let health = self.keeper_of(at)?.keeper.health();
+        let health = self.archiver_of(at)?.archiver.health();
         Some(format!("{} repairs, {} lost", health.repairs, health.losses.tasks))
     }
 
@@ -292,7 +292,7 @@ impl Disk {
     }
 }
 
-impl Shelf for ArchiveDisk {
+impl ArchiveDisk for SharedDisk {
     fn list(&mut self) -> Result<Vec<FileName>, String> {
         self.0.borrow_mut().list()
     }

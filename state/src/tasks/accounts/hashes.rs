@@ -16,7 +16,7 @@ impl Tasks {
             self.unmet.digest(),
             self.runners.digest(),
             self.reports.digest(),
-            self.doubts.digest(),
+            self.in_doubt.digest(),
             self.acknowledged.digest(),
             self.erased.digest(),
             self.uploads.digest(),
@@ -35,7 +35,7 @@ impl Tasks {
         let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
         self.digest()
             .wrapping_sub(date)
-            .wrapping_sub(self.doubts.succession_digest())
+            .wrapping_sub(self.in_doubt.succession_digest())
             .wrapping_sub(self.lineages.digest())
     }
 

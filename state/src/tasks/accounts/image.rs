@@ -23,7 +23,7 @@ impl Tasks {
         let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
         let plans = plans
             .chain(self.reports.into_items())
-            .chain(self.doubts.into_items())
+            .chain(self.in_doubt.into_items())
             .chain(self.acknowledged.into_items())
             .chain(self.lineages.into_items())
             .chain(self.erased.into_items())
@@ -68,7 +68,7 @@ impl Tasks {
             Item::Acknowledged(task) => self.add_acknowledged(task),
             Item::Pin(follower, task) => self.pin(follower, task),
             Item::SpentKey(task, key, end) => self.add_spent_key(task, key, end),
-            Item::Doubt(task, doubt) => self.add_doubt(task, doubt),
+            Item::Doubt(task, mark) => self.mark_in_doubt(task, mark),
             Item::Workflow(item) => self.restore_workflow(item),
             Item::Job(item) => self.restore_job(item),
             Item::Stopping(stopping) => self.restore_stopping(stopping),

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{MAX_PAGE, cut};
 use crate::tasks::definition::hook::ERROR_MAX;
 use crate::tasks::views::survey::VISITED_MAX;
-use crate::tasks::{Doubt, Record, Tasks};
+use crate::tasks::{InDoubtMark, Record, Tasks};
 use crate::types::TaskId;
 use crate::version::Version;
 use crate::{
@@ -66,7 +66,7 @@ impl Tasks {
         let task = self.fire(&hook, self.notice_of(dead), step);
         // A lost cluster may have seen the same failure.
         if hook.task.spec.delivery == Delivery::AtMostOnce && self.is_inherited(dead) {
-            self.add_doubt(task, Doubt::Start);
+            self.mark_in_doubt(task, InDoubtMark::Start);
         }
     }
 

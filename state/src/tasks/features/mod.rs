@@ -10,7 +10,7 @@
 //! | `workflows` | the steps of tasks |
 //! | `schedules` | the repeated submissions |
 //! | `hooks` | the failure hooks of tasks that have failed themselves |
-//! | `doubts` | the tasks that wait for an operator after a restore or a recovery |
+//! | `in_doubt_marks` | the tasks that wait for an operator after a restore or a recovery |
 //! | `stopping` | the attempts that may outlast their grant |
 //! | `undo` | the tasks that undo an attempt |
 //! | `reports` | the checkpoints and the progress of attempts |
@@ -24,10 +24,10 @@
 //! | `effects` | none: the writes that come with a result |
 
 pub(super) mod acknowledged;
-pub(super) mod doubts;
 pub(crate) mod effects;
 pub(super) mod erasures;
 pub(crate) mod hooks;
+pub(super) mod in_doubt_marks;
 pub(crate) mod jobs;
 pub(super) mod limits;
 pub(crate) mod lineages;

@@ -394,7 +394,7 @@ impl Tasks {
             && (may_wait || (conditions.start.is_none() && after.is_empty()))
             && !self.plans.conditions.contains_key(&id)
             && !self.permits.knows(id)
-            && !self.doubts.is_held(id)
+            && !self.in_doubt.is_held(id)
             && after.len() <= MAX_AFTER
             && after.iter().all(|task| *task < id);
         if is_sound {

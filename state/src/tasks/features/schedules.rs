@@ -368,7 +368,7 @@ impl ScheduleRecord {
     /// Returns the last task if it has not ended, and does not wait for an operator.
     fn running(&self, tasks: &Tasks) -> Option<TaskId> {
         let live = self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()));
-        live.filter(|task| !tasks.doubts.is_held(*task))
+        live.filter(|task| !tasks.in_doubt.is_held(*task))
     }
 
     /// Submits the task of a tick. Returns `None` if the tick is skipped: an earlier task has not ended, or the kind

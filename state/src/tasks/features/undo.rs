@@ -27,7 +27,7 @@ use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::records::record::spec_weight;
-use crate::tasks::{Delivery, Doubt, Tasks};
+use crate::tasks::{Delivery, InDoubtMark, Tasks};
 use crate::types::{ClusterTime, Fence, TaskId};
 use crate::{
     Answer, Options, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition, TaskLimits, TaskPlan, TaskSpec,
@@ -239,12 +239,12 @@ impl Tasks {
             let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
             self.add_limits(by, &key, undo.spec.priority);
         }
-        let may_have_run = self.doubts.has(Doubt::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
+        let may_have_run = self.in_doubt.has(InDoubtMark::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
         if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
-            self.add_doubt(by, Doubt::Start);
+            self.mark_in_doubt(by, InDoubtMark::Start);
         }
         if !self.has_undo_records(id) {
-            self.doubts.settle_undo(id);
+            self.in_doubt.settle_undo(id);
         }
         by
     }

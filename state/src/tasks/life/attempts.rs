@@ -22,7 +22,7 @@ use crate::tasks::features::effects::{Metadata, check_result};
 use crate::tasks::features::stopping::Process;
 use crate::tasks::features::undo::UNDO_PAUSE;
 use crate::tasks::records::record::{Fate, Record, kept_line, kept_text};
-use crate::tasks::{Doubt, Tasks};
+use crate::tasks::{InDoubtMark, Tasks};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
 use crate::wire::MAX_VALUE;
@@ -199,7 +199,7 @@ impl Tasks {
         self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
         // A retry of its job would run the task again.
         if is_in_doubt && self.jobs.has(id) {
-            self.add_doubt(id, Doubt::Replay);
+            self.mark_in_doubt(id, InDoubtMark::Replay);
         }
         self.view(id).map(|view| Answer::Task(Box::new(view))).ok_or(Refused::NotFound)
     }
@@ -233,7 +233,7 @@ impl Tasks {
 
     /// Returns true if the task may have run without a record of that.
     fn is_in_doubt(&self, id: TaskId) -> bool {
-        self.doubts.is_held(id) || self.doubts.has(Doubt::Attempt, id)
+        self.in_doubt.is_held(id) || self.in_doubt.has(InDoubtMark::Attempt, id)
     }
 
     fn judge(
@@ -308,7 +308,7 @@ impl Tasks {
     }
 
     fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
-        let is_in_doubt = self.doubts.has(Doubt::Attempt, id);
+        let is_in_doubt = self.in_doubt.has(InDoubtMark::Attempt, id);
         let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, Fate::TakenBack);
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
@@ -412,7 +412,7 @@ impl Tasks {
         }
         if has_result && !is_on(Bug::UndoesResults) {
             self.undo.forget(id);
-            self.doubts.settle_undo(id);
+            self.in_doubt.settle_undo(id);
         } else if grant.is_some() && !self.workflows.is_closing(id) {
             let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
             self.undo_next(id, ClusterTime::NEVER, pause, step);

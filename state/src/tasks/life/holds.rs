@@ -14,7 +14,7 @@ pub(in crate::tasks) enum Hold {
     /// It waits for its start, or for other tasks.
     Plan,
     /// It waits for an operator, because a lost cluster may have run it.
-    Doubt,
+    InDoubt,
     /// It sleeps until one of its steps has ended.
     Sleep,
     /// It waits for the permits of its limits.
@@ -28,8 +28,8 @@ impl Tasks {
     pub(in crate::tasks) fn hold(&self, id: TaskId) -> Option<Hold> {
         if self.plans.holds_back(id) {
             Some(Hold::Plan)
-        } else if self.doubts.is_held(id) {
-            Some(Hold::Doubt)
+        } else if self.in_doubt.is_held(id) {
+            Some(Hold::InDoubt)
         } else if self.workflows.is_asleep(id) {
             Some(Hold::Sleep)
         } else if self.permits.holds_back(id) {
@@ -41,7 +41,7 @@ impl Tasks {
 
     /// Returns true if a task must neither have permits nor wait for them, because it could not use them.
     pub(in crate::tasks) fn is_set_aside(&self, id: TaskId) -> bool {
-        matches!(self.hold(id), Some(Hold::Plan | Hold::Doubt | Hold::Sleep))
+        matches!(self.hold(id), Some(Hold::Plan | Hold::InDoubt | Hold::Sleep))
     }
 
     /// Puts a pending task where its holds want it: aside, in the lines of its limits, or in a queue of the master.

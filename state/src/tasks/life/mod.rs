@@ -69,7 +69,7 @@ impl Tasks {
                 self.queues.enter(record);
                 self.permits.on_start(id, grant.since);
             } else if stage.is_final() {
-                self.doubts.settle(id, &record.spec().kind);
+                self.in_doubt.settle(id, &record.spec().kind);
             }
             (record.end(), record.is_replayable(self.version))
         });

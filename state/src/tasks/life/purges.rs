@@ -42,7 +42,7 @@ impl Tasks {
             last = Some(id);
             count += 1;
             let stage = stored.stage();
-            let is_waiting = stage == TaskStage::Pending && !self.doubts.is_held(id);
+            let is_waiting = stage == TaskStage::Pending && !self.in_doubt.is_held(id);
             if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
                 let record = stored.record();
                 let undoes_steps = record.options.undoes_step()

@@ -87,8 +87,8 @@ impl Tasks {
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
-    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, the doubt, and the
-    /// depth of a hook.
+    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, the in-doubt mark,
+    /// and the depth of a hook.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
         if self.version >= Version::V9 {
@@ -96,7 +96,7 @@ impl Tasks {
         } else if spec.once_key.is_some() {
             spec.keep = self.revive_purged(old).unwrap_or(spec.keep);
         }
-        let (doubt, is_member) = (self.doubt_of_replay(old), options.job.is_some());
+        let (mark, is_member) = (self.in_doubt_mark_of_replay(old), options.job.is_some());
         let options = self.inherit_steps(old, self.records.last_id().next(), options);
         let id = self.create(&spec, Some(&plan), options.into(), step);
         if self.records[&old].record().options.depth() == Depth::HOOK {
@@ -107,8 +107,8 @@ impl Tasks {
             self.jobs.replace_task(old, id);
             self.settle(old);
         }
-        if let Some(doubt) = doubt {
-            self.add_doubt(id, doubt);
+        if let Some(mark) = mark {
+            self.mark_in_doubt(id, mark);
         }
         id
     }

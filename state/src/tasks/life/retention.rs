@@ -122,7 +122,7 @@ impl Tasks {
         self.acknowledged.forget(id);
         self.unmet.forget(id);
         self.dead_hooks.forget(id);
-        self.doubts.forget(id);
+        self.in_doubt.forget(id);
         self.runners.forget(id);
         self.reports.forget(id);
         self.workflows.forget(id);

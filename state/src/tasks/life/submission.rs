@@ -170,13 +170,13 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         self.renew_keys(spec, &mut options);
-        let (doubt, superseded) = (self.doubt_of_new(spec, &options), self.superseded_by(spec));
+        let (mark, superseded) = (self.in_doubt_mark_of_new(spec, &options), self.superseded_by(spec));
         let id = self.create(spec, plan, options, step);
         if let Some(old) = superseded {
             self.link(old, id);
         }
-        if let Some(doubt) = doubt {
-            self.add_doubt(id, doubt);
+        if let Some(mark) = mark {
+            self.mark_in_doubt(id, mark);
         }
         id
     }

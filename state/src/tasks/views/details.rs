@@ -145,7 +145,7 @@ impl Tasks {
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
         let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
-        let is_held = self.doubts.is_held(task);
+        let is_held = self.in_doubt.is_held(task);
         let is_notable =
             || is_held || progress.is_some() || notes.warning.is_some() || self.workflows.has_standing(task);
         if part == TaskPart::Notable && !is_notable() {

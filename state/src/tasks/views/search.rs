@@ -179,7 +179,7 @@ impl Tasks {
             job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
                 && of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
                 && (!*roots || self.jobs.parent_of(id).is_none())
-                && (!*held || self.doubts.is_held(id))
+                && (!*held || self.in_doubt.is_held(id))
                 && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))
                 && (!search.follows_work() || search.is_of_work(&stored.record()))
                 && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))

@@ -49,7 +49,7 @@ impl Tasks {
                 let plan = self.plans.view(id).unwrap_or_default();
                 TaskHold::until(HoldCode::PLAN, WaitEnd { time: plan.start, ..self.end_of(plan.after) })
             }
-            Hold::Doubt => TaskHold::new(HoldCode::DOUBT),
+            Hold::InDoubt => TaskHold::new(HoldCode::IN_DOUBT),
             Hold::Sleep => TaskHold::new(HoldCode::SLEEP),
             Hold::Permit => {
                 let key_holder = self.limit_wait(id, now).and_then(|wait| wait.running);

@@ -326,7 +326,7 @@ const UNFIT_WORDS: &[(Unfit, &str)] = &[
 
 const HOLD_WORDS: &[(HoldCode, &str)] = &[
     (HoldCode::PLAN, "plan"),
-    (HoldCode::DOUBT, "held"),
+    (HoldCode::IN_DOUBT, "held"),
     (HoldCode::SLEEP, "sleep"),
     (HoldCode::PERMIT, "permit"),
     (HoldCode::JOB, "job"),

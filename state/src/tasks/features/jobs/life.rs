@@ -3,7 +3,7 @@
 //! A stop is one change of the job's status, after which no member is granted. `Expire` then cancels the members in
 //! portions. A removal is a stop that also frees the name; `Expire` removes the members when the job has ended.
 
-use super::records::{Chore, Job, Phase, Status};
+use super::records::{Job, MaintenanceStep, Phase, Status};
 use super::{JobStop, Jobs, PORTION};
 use crate::bounds::{MAX_LINE, cut};
 use crate::mutants::{Bug, is_on};
@@ -22,27 +22,27 @@ impl Tasks {
         }
     }
 
-    /// Does a portion of the chores that are due at `time`.
+    /// Does a portion of the maintenance that is due at `time`.
     pub(crate) fn tend_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
         for left in (1..=PORTION).rev() {
             let Some(&(_, id)) = self.jobs.due.get_min().filter(|(due, _)| *due <= time) else { break };
             let status = self.jobs.statuses[&id];
-            let (_, chore) = status.next_chore(&self.jobs.records[&id]).expect("it is in the index");
-            match chore {
-                Chore::Cancel(phase) => {
+            let (_, maintenance) = status.next_maintenance(&self.jobs.records[&id]).expect("it is in the index");
+            match maintenance {
+                MaintenanceStep::Cancel(phase) => {
                     let task = self.jobs.first_task((id, 1), &[phase]).expect("the counts agree with the index");
                     let reason = reason_for_members(&self.jobs.records[&id], &status);
                     self.cancel(task, &reason, step).expect("the member has not ended");
                 }
-                Chore::Prioritize => return self.prioritize(id, left, step),
-                Chore::Abandon => self.jobs.stop(id, JobStop::Abandoned),
-                Chore::Expire => self.jobs.begin_removal(id),
-                Chore::Remove if status.counts.total() > 0 => {
+                MaintenanceStep::Prioritize => return self.prioritize(id, left, step),
+                MaintenanceStep::Abandon => self.jobs.stop(id, JobStop::Abandoned),
+                MaintenanceStep::Expire => self.jobs.begin_removal(id),
+                MaintenanceStep::Remove if status.counts.total() > 0 => {
                     self.discard_member((id, status.counts.total()), pressure)
                 }
-                Chore::Remove => self.jobs.remove(id),
+                MaintenanceStep::Remove => self.jobs.remove(id),
             }
         }
     }

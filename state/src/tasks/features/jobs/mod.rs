@@ -69,7 +69,7 @@ pub(in crate::tasks) struct Jobs {
     dependents: OrdSet<(JobId, JobId)>,
     by_task: OrdMap<TaskId, (MemberKey, Phase)>,
     by_phase: OrdSet<(JobId, Phase, u64)>,
-    /// The jobs by the time of their next chore.
+    /// The jobs by the time of their next maintenance step.
     due: OrdSet<(ClusterTime, JobId)>,
     /// The [room](Status::room) of the jobs that have a limit, a pause, a dependency or a stop.
     room: OrdMap<JobId, i64>,
@@ -180,7 +180,7 @@ impl Jobs {
         self.room.clone()
     }
 
-    /// Returns the time of the first chore.
+    /// Returns the time of the first maintenance step.
     pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
         self.due.get_min().map(|(time, _)| *time)
     }
@@ -266,7 +266,7 @@ impl Jobs {
 
     fn unindex(&mut self, id: JobId) -> Status {
         let status = self.statuses[&id];
-        if let Some((time, _)) = status.next_chore(&self.records[&id]) {
+        if let Some((time, _)) = status.next_maintenance(&self.records[&id]) {
             self.due.remove(&(time, id));
         }
         self.count_job(id, &status, |sum, bytes| *sum -= bytes);
@@ -282,7 +282,7 @@ impl Jobs {
 
     fn put(&mut self, id: JobId, status: Status) {
         let job = &self.records[&id];
-        if let Some((time, _)) = status.next_chore(job) {
+        if let Some((time, _)) = status.next_maintenance(job) {
             self.due.insert((time, id));
         }
         if let Some(room) = status.room(job).filter(|_| !is_on(Bug::IgnoresJobRoom)) {

@@ -101,7 +101,7 @@ pub(super) enum Phase {
 
 /// The work that `Expire` does for a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Chore {
+pub(super) enum MaintenanceStep {
     /// Cancels a member in this phase.
     Cancel(Phase),
     /// Gives further members the new priority of the job.
@@ -149,18 +149,22 @@ impl Status {
         Some(self.ended? + settings.keep.unwrap_or(JobSettings::KEEP).max(MIN_KEEP))
     }
 
-    /// Returns the next chore and its time.
-    pub(super) fn next_chore(&self, job: &Job) -> Option<(ClusterTime, Chore)> {
-        let at_once = |chore| Some((ClusterTime(0), chore));
+    /// Returns the next maintenance step and its time.
+    pub(super) fn next_maintenance(&self, job: &Job) -> Option<(ClusterTime, MaintenanceStep)> {
+        let at_once = |maintenance| Some((ClusterTime(0), maintenance));
         let is_open = !self.is_closed && !self.is_cancelled();
         match self.expires(&job.settings) {
-            _ if self.is_cancelled() && self.counts.running > self.stopping => at_once(Chore::Cancel(Phase::Running)),
-            _ if self.stop.is_some() && self.counts.pending > 0 => at_once(Chore::Cancel(Phase::Pending)),
-            Some(_) if self.is_removed => at_once(Chore::Remove),
-            _ if job.priority_cursor.is_some() => at_once(Chore::Prioritize),
+            _ if self.is_cancelled() && self.counts.running > self.stopping => {
+                at_once(MaintenanceStep::Cancel(Phase::Running))
+            }
+            _ if self.stop.is_some() && self.counts.pending > 0 => at_once(MaintenanceStep::Cancel(Phase::Pending)),
+            Some(_) if self.is_removed => at_once(MaintenanceStep::Remove),
+            _ if job.priority_cursor.is_some() => at_once(MaintenanceStep::Prioritize),
             _ if self.is_owned => None,
-            Some(time) => Some((time, Chore::Expire)),
-            None if is_open && self.counts.unfinished() == 0 => Some((self.changed + IDLE_MAX, Chore::Abandon)),
+            Some(time) => Some((time, MaintenanceStep::Expire)),
+            None if is_open && self.counts.unfinished() == 0 => {
+                Some((self.changed + IDLE_MAX, MaintenanceStep::Abandon))
+            }
             None => None,
         }
     }

@@ -30,7 +30,7 @@ impl Schedules {
 impl ScheduleRecord {
     /// Returns true if the task of a date must be held. The first date that the lost cluster cannot have run ends the
     /// inheritance. `now` is the date at `time`.
-    pub(super) fn review_doubt(&mut self, date: UnixTime, now: UnixTime, time: ClusterTime) -> bool {
+    pub(super) fn check_in_doubt(&mut self, date: UnixTime, now: UnixTime, time: ClusterTime) -> bool {
         let Some(since) = self.inherited else { return false };
         let start_ms = now.0.saturating_sub(time.0.saturating_sub(since.0));
         // A clock that is far behind has led the schedule back to dates of the lost cluster.
@@ -41,7 +41,7 @@ impl ScheduleRecord {
 
     /// Returns true if so many tasks of its kind are held that further dates wait in the schedule.
     pub(super) fn has_many_held(&self, to: &Submitter<'_, '_>) -> bool {
-        to.tasks.doubts.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
+        to.tasks.in_doubt.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
     }
 
     fn runs_at_most_once(&self) -> bool {

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::calendar::TOLERANCE_MS;
 use crate::mutants::{Bug, is_on};
-use crate::tasks::Doubt;
+use crate::tasks::InDoubtMark;
 use crate::types::{ClusterTime, TaskId, UnixTime};
 use crate::{Calendar, Refused};
 
@@ -251,7 +251,7 @@ impl ScheduleRecord {
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             let is_last = due.dates.last() == Some(&date) && due.next > now;
             let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
-            let is_in_doubt = self.review_doubt(date, now, to.step.time);
+            let is_in_doubt = self.check_in_doubt(date, now, to.step.time);
             match self.schedule.missed {
                 Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
                 Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
@@ -265,7 +265,9 @@ impl ScheduleRecord {
                 }
                 _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
                 _ => match self.submit(&due.name, date, self.schedule.overlap, to) {
-                    Ok(Some(new)) if new.fresh && is_in_doubt => drop(to.tasks.add_doubt(new.task, Doubt::Start)),
+                    Ok(Some(new)) if new.fresh && is_in_doubt => {
+                        to.tasks.mark_in_doubt(new.task, InDoubtMark::Start);
+                    }
                     Ok(Some(_)) => {}
                     Ok(None) => self.skip(1, SkipReason::Overlap, to),
                     Err(_) => {

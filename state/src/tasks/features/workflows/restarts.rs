@@ -69,7 +69,7 @@ impl Tasks {
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         self.clear_steps(id);
         if !self.has_undo_records(id) {
-            self.doubts.settle_undo(id);
+            self.in_doubt.settle_undo(id);
         }
         self.reports.forget_checkpoint(id);
         self.records.edit(id, |record| {

@@ -60,7 +60,7 @@ pub(super) type Place = (Reverse<(Rank, i32)>, TaskId);
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// Its plan or a doubt holds it back, it sleeps, or it is about to line up for the first time.
+    /// Its plan or an in-doubt mark holds it back, it sleeps, or it is about to line up for the first time.
     Planned,
     /// It lines up for its next attempt at this time.
     Later(ClusterTime),

@@ -1,20 +1,20 @@
-//! The keeper's answers to reads: of tasks, and of whole files for a backup.
+//! The archiver's answers to reads: of tasks, and of whole files for a backup.
 //!
-//! A read that meets a missing or damaged file waits while the keeper asks the other nodes for it.
+//! A read that meets a missing or damaged file waits while the archiver asks the other nodes for it.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Keeper;
-use crate::archive::{ArchiveRead, Bundle, FileName, FilePart, Files, Question, ReadError, Shelf, Unavailable};
+use super::Archiver;
+use crate::archive::{ArchiveDisk, ArchiveRead, Bundle, FileName, FilePart, Files, Question, ReadError, Unavailable};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Query};
 use crate::types::{Nanos, TaskId};
 use crate::version::Version;
 
-impl<S: Shelf> Keeper<S> {
+impl<S: ArchiveDisk> Archiver<S> {
     /// Answers a read, or lets it wait for a file until this time.
     pub(super) fn answer(&mut self, question: Box<Question>, until: Nanos, effects: &mut Effects) {
         let answer = match *question.read.query() {
@@ -96,7 +96,7 @@ impl<S: Shelf> Keeper<S> {
     }
 }
 
-impl<S: Shelf> Files for Keeper<S> {
+impl<S: ArchiveDisk> Files for Archiver<S> {
     fn frames(&mut self, file: FileName, task: TaskId) -> Result<Option<Vec<Bytes>>, Unavailable> {
         match self.copies.frames(file, task) {
             Ok(frames) => return Ok(Some(frames)),

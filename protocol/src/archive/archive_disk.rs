@@ -1,4 +1,4 @@
-//! The interface between a keeper and its disk.
+//! The interface between an archiver and its disk.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::FileName;
 
 /// The place where a node keeps the files of the archive. The calls may block.
-pub trait Shelf {
+pub trait ArchiveDisk {
     /// Returns all files that were completely written.
     ///
     /// # Errors
@@ -70,9 +70,9 @@ pub enum ReadError {
     Failed(String),
 }
 
-/// A shelf in memory, for tests and for the simulator.
+/// A disk in memory, for tests and for the simulator.
 #[derive(Clone, Debug, Default)]
-pub struct MemoryShelf {
+pub struct MemoryDisk {
     /// The files.
     pub files: BTreeMap<FileName, Bytes>,
     /// True if new files are refused, whatever the budget.
@@ -83,13 +83,13 @@ pub struct MemoryShelf {
     pub budget: Option<u64>,
 }
 
-impl MemoryShelf {
+impl MemoryDisk {
     fn check_readable(&self) -> Result<(), String> {
         if self.is_unreadable { Err("the disk cannot be read".into()) } else { Ok(()) }
     }
 }
 
-impl Shelf for MemoryShelf {
+impl ArchiveDisk for MemoryDisk {
     fn list(&mut self) -> Result<Vec<FileName>, String> {
         self.check_readable().map(|()| self.files.keys().copied().collect())
     }

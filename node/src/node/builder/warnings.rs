@@ -12,38 +12,38 @@ impl Builder {
     /// Returns the warnings that the start would log.
     #[doc(hidden)]
     #[must_use]
-    pub fn doubts(&self) -> Vec<Diagnostic> {
-        let mut doubts = Vec::new();
-        let mut doubt = |message: String, hint: &str| doubts.push(Diagnostic::new(Code::Config, message).hint(hint));
+    pub fn warnings(&self) -> Vec<Diagnostic> {
+        let mut warnings = Vec::new();
+        let mut warn = |message: String, hint: &str| warnings.push(Diagnostic::new(Code::Config, message).hint(hint));
         if let (Storage::Memory, Some(folder)) = (&self.storage, &self.named_folder) {
             let why = format!("the data directory {} has no effect: `ephemeral()` was called later", folder.display());
-            doubt(why, "remove that call to keep the data");
+            warn(why, "remove that call to keep the data");
         }
         if self.http.is_none() && (self.is_https || self.advertise_http.is_some()) {
-            doubt("settings for HTTP have no effect: the node has no HTTP address".into(), "add one with `http(..)`");
+            warn("settings for HTTP have no effect: the node has no HTTP address".into(), "add one with `http(..)`");
         }
         let advertised: Option<SocketAddr> = self.advertise_http.as_ref().and_then(|address| address.parse().ok());
         if let Some(address) = advertised.filter(|address| address.ip().is_unspecified()) {
             let why = format!("other machines cannot connect to the advertised HTTP address {address}");
-            doubt(why, "advertise an address of this machine that they can reach");
+            warn(why, "advertise an address of this machine that they can reach");
         }
         if let Some(voters) = self.voters.filter(|voters| ![1, 3, 5, 7].contains(voters)) {
-            doubt(format!("no cluster is created with {voters} voters: the number is rounded"), "choose 1, 3, 5 or 7");
+            warn(format!("no cluster is created with {voters} voters: the number is rounded"), "choose 1, 3, 5 or 7");
         }
         if self.slots > 0 && self.has_too_many_labels_to_detect() {
             let why = format!("the node detects no CPUs, memory or GPUs, because it has {} labels", self.labels.len());
-            doubt(why, "remove labels: each resource counts as two of them");
+            warn(why, "remove labels: each resource counts as two of them");
         }
         let task_logs::Limits { attempt, node } = self.task_logs;
         if attempt > node && attempt != task_logs::Limits::default().attempt {
             let why =
                 format!("the output limit for one attempt ({attempt} bytes) exceeds that for all attempts ({node})");
-            doubt(why, "raise the limit for all attempts");
+            warn(why, "raise the limit for all attempts");
         }
         if self.store_config.is_some() && !self.store.as_ref().is_some_and(|place| place.starts_with("s3://")) {
-            doubt("--store-config has no effect without a bucket".into(), "name one with --store s3://BUCKET/PREFIX");
+            warn("--store-config has no effect without a bucket".into(), "name one with --store s3://BUCKET/PREFIX");
         }
-        doubts
+        warnings
     }
 }
 
@@ -62,13 +62,13 @@ mod tests {
             (plain().voters(4), "4 voters"),
             (plain().task_logs(2 << 30, 1 << 30), "output limit for one attempt"),
         ] {
-            let doubts = builder.doubts();
-            assert!(doubts.len() == 1 && doubts[0].message.contains(said), "{said}: {doubts:?}");
+            let warnings = builder.warnings();
+            assert!(warnings.len() == 1 && warnings[0].message.contains(said), "{said}: {warnings:?}");
         }
         let durable = plain().ephemeral().data_dir("kept");
         assert!(matches!(durable.storage, Storage::Folder(_)));
         for builder in [plain(), plain().ephemeral(), plain().voters(3), durable] {
-            assert_eq!(builder.doubts(), []);
+            assert_eq!(builder.warnings(), []);
         }
     }
 }

@@ -1,17 +1,17 @@
-//! The keeper's repair of missing and damaged files: from the other holders, from a former voter that offers its copy,
-//! and from files that an operator has put back.
+//! The archiver's repair of missing and damaged files: from the other holders, from a former voter that offers its
+//! copy, and from files that an operator has put back.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Keeper, RETRY};
-use crate::archive::{Bundle, Catalog, FileName, Message, Shelf, View};
+use super::{Archiver, RETRY};
+use crate::archive::{ArchiveDisk, Bundle, Catalog, FileName, Message, View};
 use crate::effects::Effects;
 use crate::types::{Nanos, NodeId};
 
-impl<S: Shelf> Keeper<S> {
-    /// Begins to fetch the first file that the shelf lacks.
+impl<S: ArchiveDisk> Archiver<S> {
+    /// Begins to fetch the first file that the disk lacks.
     pub(super) fn repair(&mut self, view: &View, effects: &mut Effects) {
         let now = self.now;
         if !self.fetcher.is_idle() || self.has_fetch_ended || !self.may_write() {
@@ -26,7 +26,7 @@ impl<S: Shelf> Keeper<S> {
         }
     }
 
-    /// Begins to fetch a file, unless a second look finds the copy on the shelf intact.
+    /// Begins to fetch a file, unless a second look finds the copy on the disk intact.
     pub(super) fn fetch(&mut self, name: FileName, offered_by: Option<NodeId>, view: &View, effects: &mut Effects) {
         match self.copies.check(name) {
             Ok(_) if self.copies.has(name) => self.fetcher.finish(name),
@@ -42,7 +42,7 @@ impl<S: Shelf> Keeper<S> {
     /// is missing any more.
     pub(super) fn adopt(&mut self, name: FileName, content: Bytes) -> bool {
         let Some((copy, content)) = self.copies.combine(name, content) else { return false };
-        let is_repair = self.copies.on_shelf(name).is_some();
+        let is_repair = self.copies.on_disk(name).is_some();
         let is_written = self.may_write() && self.attempt(|copies| copies.write(copy, &content));
         self.unwritten_because = self.health.failure.clone().filter(|_| !is_written);
         if !is_written {
@@ -74,9 +74,9 @@ impl<S: Shelf> Keeper<S> {
         self.view = Some(view);
     }
 
-    /// Compares the shelf with the known files, because a disk may have been swapped, and an operator may have put lost
+    /// Compares the disk with the known files, because a disk may have been swapped, and an operator may have put lost
     /// files back. A file from a backup has another name than the lost one if tasks were removed from its bundle since.
-    pub(super) fn search_shelf(&mut self, catalog: &Catalog) {
+    pub(super) fn search_disk(&mut self, catalog: &Catalog) {
         if self.now < self.search_at {
             return;
         }
@@ -95,6 +95,6 @@ impl<S: Shelf> Keeper<S> {
     }
 }
 
-/// The shortest time between two searches of the shelf. It grows with the number of files, so that searches stay cheap.
+/// The shortest time between two searches of the disk. It grows with the number of files, so that searches stay cheap.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
 const SEARCH_PER_FILE: Duration = Duration::from_millis(5);

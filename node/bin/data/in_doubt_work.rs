@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// The work that may have gone on in the lost cluster.
 #[derive(Clone, Serialize)]
-pub(crate) struct Doubts {
+pub(crate) struct InDoubtWork {
     at_most_once: AtMostOnce,
     /// The numbers of unfinished tasks with steps, by kind. `None` if no task can come to further steps.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -26,7 +26,7 @@ struct AtMostOnce {
     schedules: u64,
 }
 
-impl Doubts {
+impl InDoubtWork {
     pub(crate) fn of(state: &State) -> Self {
         Self { at_most_once: AtMostOnce::of(state), workflows: state.workflows_in_doubt() }
     }

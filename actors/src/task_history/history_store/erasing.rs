@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind};
 use protocol::TaskId;
 use protocol::erasure::TaskSet;
 
-use super::Archive;
+use super::HistoryStore;
 
-impl Archive {
+impl HistoryStore {
     /// Takes all erased tasks, and notes the segments that may have newly erased ones.
     pub(in crate::task_history) fn set_erased(&mut self, erased: TaskSet) {
         if erased == self.erased {

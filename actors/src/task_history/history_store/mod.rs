@@ -1,4 +1,4 @@
-//! The archive: all series of the history, within their bounds of age and size.
+//! The history store: all series of the history, within their bounds of age and size.
 //!
 //! # Invariants
 //!
@@ -24,7 +24,7 @@ use super::segment::{BLOCK_BYTES, SEGMENT_MAX};
 use super::series::Series;
 
 /// The files of the history.
-pub(super) struct Archive {
+pub(super) struct HistoryStore {
     /// One for each class, in the order of [`Class::ALL`].
     series: Vec<Series>,
     keep_ms: u64,
@@ -39,7 +39,7 @@ pub(super) struct Archive {
     unchecked: Vec<(Class, u64)>,
 }
 
-impl Archive {
+impl HistoryStore {
     /// Opens the files in a folder. The folder is created with the first file.
     pub(super) fn open(folder: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
         let series = Class::ALL.into_iter().map(|class| Series::open(folder, class, now));
@@ -71,7 +71,7 @@ impl Archive {
         self.now = self.now.max(now);
     }
 
-    /// Adds a task, unless the archive has passed its end.
+    /// Adds a task, unless the store has passed its end.
     pub(super) fn add(&mut self, task: &PastTask) {
         for series in &mut self.series {
             series.add(task, self.now, &self.erased);
@@ -81,7 +81,7 @@ impl Archive {
         }
     }
 
-    /// Leaves a gap up to this mark, unless the archive has reached it.
+    /// Leaves a gap up to this mark, unless the store has reached it.
     pub(super) fn skip(&mut self, mark: Mark, cause: GapCause) {
         self.series.iter_mut().for_each(|series| series.skip(mark, cause, self.now));
     }

@@ -1,4 +1,4 @@
-//! Both sides of the filling of a gap: one archive gives an excerpt, and the other stores it as a segment.
+//! Both sides of the filling of a gap: one store gives an excerpt, and the other stores it as a segment.
 //!
 //! # Invariants
 //!
@@ -9,11 +9,11 @@ use std::io;
 
 use protocol::task_history::GapCause;
 
-use super::Archive;
+use super::HistoryStore;
 use crate::task_history::segment::Segment;
 use crate::task_history::{Excerpt, HistoryReply, Wanted, frames};
 
-impl Archive {
+impl HistoryStore {
     /// Returns the gaps that are worth filling, the most valuable first.
     pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
         // A full segment is one record longer than its limit, and is not split for that.
@@ -26,7 +26,7 @@ impl Archive {
         wanted
     }
 
-    /// Returns the newest part of another node's gap that this archive has.
+    /// Returns the newest part of another node's gap that this store has.
     pub(in crate::task_history) fn fetch(&mut self, wanted: Wanted) -> io::Result<HistoryReply> {
         let series = &mut self.series[wanted.class as usize];
         let clip = |it: Segment| Segment { after: it.after.max(wanted.after), last: it.last.min(wanted.last), ..it };

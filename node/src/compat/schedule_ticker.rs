@@ -21,9 +21,9 @@ use sdk::tasks::schedules::unix_time;
 use tokio::sync::watch;
 
 /// Does this work while `node` is the master's, until the node has ended or the cluster has version 4.
-pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
+pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
     while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
-        let mut keeper = Timekeeper { client: client.clone(), told: None, refused: HashMap::new() };
+        let mut ticker = ScheduleTicker { client: client.clone(), told: None, refused: HashMap::new() };
         // The clock of the cluster may stand still between two terms of this node, so each term tells the date again.
         let epoch = mastership.borrow().epoch;
         let is_same_term = |now: &KnownMaster| now.epoch == epoch && now.is_master(node);
@@ -31,14 +31,14 @@ pub(crate) async fn keep(client: Client, node: NodeId, mut mastership: watch::Re
             if client.has_reached(Version::V4).await == Ok(true) {
                 return;
             }
-            let pause = keeper.work().await.unwrap_or(LOOK);
+            let pause = ticker.work().await.unwrap_or(LOOK);
             tokio::time::sleep(pause).await;
         }
     }
 }
 
 /// The work during one term as master.
-struct Timekeeper {
+struct ScheduleTicker {
     client: Client,
     /// The date that was told last, and when.
     told: Option<(UnixTime, Instant)>,
@@ -46,7 +46,7 @@ struct Timekeeper {
     refused: HashMap<String, Instant>,
 }
 
-impl Timekeeper {
+impl ScheduleTicker {
     /// Does everything that is due. Returns the time until the next look.
     async fn work(&mut self) -> Result<Duration, Error> {
         let Agenda { has_dates, ticks } = self.client.read_if_known::<Agenda>(Query::Agenda).await?.unwrap_or_default();

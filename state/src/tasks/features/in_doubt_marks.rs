@@ -1,4 +1,5 @@
-//! Doubts: the irreversible work that a lost cluster may have done, or made needless, after its last known write.
+//! In-doubt marks: the irreversible work that a lost cluster may have done, or made needless, after its last known
+//! write.
 //!
 //! A restoration or a recovery records them. A pending task in doubt is **held**: it is in no queue of the master and in
 //! no line of a limit, until an operator releases or drops it. Its plan goes on meanwhile.
@@ -13,7 +14,7 @@
 //! * A held task never fails, because failed tasks are replayed without a warning. If its plan ends it, it is lost.
 //! * A purge passes over a held task, because it would free the once key of work that may be done.
 //! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
-//! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has doubts.
+//! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has in-doubt marks.
 
 mod inherited;
 
@@ -59,7 +60,7 @@ pub enum HeldQuery {
 
 /// The part of a task that is in doubt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Doubt {
+pub(crate) enum InDoubtMark {
     /// The pending task itself. It is held.
     Start,
     /// Its live attempt. Even if that never began, the next one may have run.
@@ -74,10 +75,10 @@ pub(crate) enum Doubt {
     Steps,
 }
 
-/// All doubts about tasks.
+/// All in-doubt marks of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::tasks) struct Doubts {
-    all: OrdSet<(Doubt, TaskId)>,
+pub(in crate::tasks) struct InDoubtMarks {
+    all: OrdSet<(InDoubtMark, TaskId)>,
     /// The numbers of held tasks, by kind. No number is zero.
     held: OrdMap<Arc<str>, u64>,
     digest: Sum,
@@ -93,14 +94,14 @@ impl HeldQuery {
     }
 }
 
-impl Doubts {
-    pub(in crate::tasks) fn has(&self, doubt: Doubt, task: TaskId) -> bool {
-        self.all.contains(&(doubt, task))
+impl InDoubtMarks {
+    pub(in crate::tasks) fn has(&self, mark: InDoubtMark, task: TaskId) -> bool {
+        self.all.contains(&(mark, task))
     }
 
     /// Returns true if the task waits for an operator.
     pub(in crate::tasks) fn is_held(&self, task: TaskId) -> bool {
-        self.has(Doubt::Start, task)
+        self.has(InDoubtMark::Start, task)
     }
 
     /// Returns the number of held tasks of a kind.
@@ -108,20 +109,21 @@ impl Doubts {
         self.held.get(kind).copied().unwrap_or(0)
     }
 
-    /// Returns the hash of all doubts. It is zero if there are none.
+    /// Returns the hash of all in-doubt marks. It is zero if there are none.
     pub(in crate::tasks) fn digest(&self) -> u64 {
         self.digest.value()
     }
 
-    /// Returns all doubts as records of a snapshot image. They come after plans and undo records, and before limits.
+    /// Returns all in-doubt marks as records of a snapshot image. They come after plans and undo records, and before
+    /// limits.
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
-        self.all.into_iter().map(|(doubt, task)| Item::Doubt(task, doubt))
+        self.all.into_iter().map(|(mark, task)| Item::Doubt(task, mark))
     }
 
-    /// Removes the doubts about a task that has ended or is released. Its undo records stay in doubt.
+    /// Removes the in-doubt marks of a task that has ended or is released. Its undo records stay in doubt.
     pub(in crate::tasks) fn settle(&mut self, task: TaskId, kind: &str) {
-        self.remove(Doubt::Attempt, task);
-        if self.remove(Doubt::Start, task) {
+        self.remove(InDoubtMark::Attempt, task);
+        if self.remove(InDoubtMark::Start, task) {
             match self.held.get_mut(kind) {
                 Some(count) if *count > 1 => *count -= 1,
                 _ => drop(self.held.remove(kind)),
@@ -129,68 +131,73 @@ impl Doubts {
         }
     }
 
-    /// Removes the doubt about the undo records of a task that has none left.
+    /// Removes the in-doubt mark of the undo records of a task that has none left.
     pub(in crate::tasks) fn settle_undo(&mut self, task: TaskId) {
-        self.remove(Doubt::Undo, task);
+        self.remove(InDoubtMark::Undo, task);
     }
 
-    /// Removes the doubts about a task whose record is gone.
+    /// Removes the in-doubt marks of a task whose record is gone.
     pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
         if !self.all.is_empty() {
-            self.remove(Doubt::Replay, task);
-            self.remove(Doubt::Steps, task);
+            self.remove(InDoubtMark::Replay, task);
+            self.remove(InDoubtMark::Steps, task);
         }
     }
 
-    fn remove(&mut self, doubt: Doubt, task: TaskId) -> bool {
-        let is_known = self.all.remove(&(doubt, task)).is_some();
+    fn remove(&mut self, mark: InDoubtMark, task: TaskId) -> bool {
+        let is_known = self.all.remove(&(mark, task)).is_some();
         if is_known {
-            self.digest.remove(fingerprint(Tag::Doubt, &(doubt, task)));
+            self.digest.remove(fingerprint(Tag::Doubt, &(mark, task)));
         }
         is_known
     }
 }
 
 impl Tasks {
-    /// Returns the doubts that a successor of this state has.
-    pub(crate) fn doubts_of_successor(&self) -> impl Iterator<Item = (TaskId, Doubt)> {
+    /// Returns the in-doubt marks that a successor of this state has.
+    pub(crate) fn in_doubt_marks_of_successor(&self) -> impl Iterator<Item = (TaskId, InDoubtMark)> {
         let undone = self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
-        let undone = undone.map(|id| (id, Doubt::Undo));
-        self.records.iter().filter_map(|(&id, stored)| Some((id, self.doubt_of_successor(id, stored)?))).chain(undone)
+        let undone = undone.map(|id| (id, InDoubtMark::Undo));
+        self.records
+            .iter()
+            .filter_map(|(&id, stored)| Some((id, self.in_doubt_mark_of_successor(id, stored)?)))
+            .chain(undone)
     }
 
-    fn doubt_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<Doubt> {
-        let doubt = match stored.stage() {
-            TaskStage::Pending => Doubt::Start,
-            TaskStage::Assigned => Doubt::Attempt,
-            TaskStage::Failed | TaskStage::Lost => Doubt::Replay,
-            TaskStage::Cancelled if self.jobs.has(id) || self.is_replayable(id) => Doubt::Replay,
+    fn in_doubt_mark_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<InDoubtMark> {
+        let mark = match stored.stage() {
+            TaskStage::Pending => InDoubtMark::Start,
+            TaskStage::Assigned => InDoubtMark::Attempt,
+            TaskStage::Failed | TaskStage::Lost => InDoubtMark::Replay,
+            TaskStage::Cancelled if self.jobs.has(id) || self.is_replayable(id) => InDoubtMark::Replay,
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
-        let is_replayed = doubt == Doubt::Replay && self.successor_of(&record).is_some();
-        let is_due_undo = doubt == Doubt::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
-        (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(doubt)
+        let is_replayed = mark == InDoubtMark::Replay && self.successor_of(&record).is_some();
+        let is_due_undo =
+            mark == InDoubtMark::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
+        (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(mark)
     }
 
-    /// Records a doubt. Returns false if it is known, or does not fit the task.
+    /// Records an in-doubt mark. Returns false if it is known, or does not fit the task.
     ///
-    /// The master is not told. So only a state without a master, or a task without an attempt, may get a doubt.
-    pub(crate) fn add_doubt(&mut self, id: TaskId, doubt: Doubt) -> bool {
-        let fits = match doubt {
-            Doubt::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
-            Doubt::Attempt => self.stage(id) == Some(TaskStage::Assigned),
-            Doubt::Undo => self.has_undo_records(id),
-            Doubt::Replay => self.is_repeatable(id),
-            Doubt::AllSteps => id <= self.records.last_id(),
-            Doubt::Steps => self.stage(id).is_some(),
+    /// The master is not told. So only a state without a master, or a task without an attempt, may get an in-doubt
+    /// mark.
+    pub(crate) fn mark_in_doubt(&mut self, id: TaskId, mark: InDoubtMark) -> bool {
+        let fits = match mark {
+            InDoubtMark::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
+            InDoubtMark::Attempt => self.stage(id) == Some(TaskStage::Assigned),
+            InDoubtMark::Undo => self.has_undo_records(id),
+            InDoubtMark::Replay => self.is_repeatable(id),
+            InDoubtMark::AllSteps => id <= self.records.last_id(),
+            InDoubtMark::Steps => self.stage(id).is_some(),
         };
-        if !fits || self.doubts.all.insert((doubt, id)).is_some() {
+        if !fits || self.in_doubt.all.insert((mark, id)).is_some() {
             return false;
         }
-        self.doubts.digest.add(fingerprint(Tag::Doubt, &(doubt, id)));
-        if let (Doubt::Start, Some(kind)) = (doubt, self.kind_of(id)) {
-            *self.doubts.held.entry(kind.into()).or_default() += 1;
+        self.in_doubt.digest.add(fingerprint(Tag::Doubt, &(mark, id)));
+        if let (InDoubtMark::Start, Some(kind)) = (mark, self.kind_of(id)) {
+            *self.in_doubt.held.entry(kind.into()).or_default() += 1;
             self.settle(id);
         }
         true
@@ -207,7 +214,7 @@ impl Tasks {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let (needs, mut count) = (self.plans.count_needs(), 0);
         for &id in tasks {
-            if !self.doubts.is_held(id) {
+            if !self.in_doubt.is_held(id) {
                 continue;
             }
             match verdict {
@@ -225,7 +232,7 @@ impl Tasks {
     fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.detach(id);
         let record = self.records.get(&id).expect("a held task has a record").record();
-        self.doubts.settle(id, &record.spec().kind);
+        self.in_doubt.settle(id, &record.spec().kind);
         step.changes.extend(self.settle(id));
     }
 
@@ -246,23 +253,26 @@ impl Tasks {
         let stored = |id: TaskId| Some((id, self.records.get(&id)?));
         match query {
             HeldQuery::Count(prefix) => {
-                let later = self.doubts.held.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
+                let later = self.in_doubt.held.range::<_, str>((Bound::Included(prefix.as_str()), Bound::Unbounded));
                 Answer::Count(later.take_while(|(kind, _)| kind.starts_with(prefix)).map(|(_, count)| count).sum())
             }
             HeldQuery::Find { filter, range, limit } => {
                 let bounds = match *range {
-                    TaskRange::After(after) => (Bound::Excluded((Doubt::Start, after)), Bound::Excluded(END_OF_HELD)),
-                    TaskRange::Before(before) => {
-                        (Bound::Unbounded, Bound::Excluded(before.map_or(END_OF_HELD, |before| (Doubt::Start, before))))
+                    TaskRange::After(after) => {
+                        (Bound::Excluded((InDoubtMark::Start, after)), Bound::Excluded(END_OF_HELD))
                     }
+                    TaskRange::Before(before) => (
+                        Bound::Unbounded,
+                        Bound::Excluded(before.map_or(END_OF_HELD, |before| (InDoubtMark::Start, before))),
+                    ),
                 };
-                filter.search(self.doubts.all.range(bounds).filter_map(|&(_, id)| stored(id)), *range, *limit)
+                filter.search(self.in_doubt.all.range(bounds).filter_map(|&(_, id)| stored(id)), *range, *limit)
             }
         }
     }
 }
 
-/// The first place after the held tasks among all doubts.
-const END_OF_HELD: (Doubt, TaskId) = (Doubt::Attempt, TaskId(0));
+/// The first place after the held tasks among all in-doubt marks.
+const END_OF_HELD: (InDoubtMark, TaskId) = (InDoubtMark::Attempt, TaskId(0));
 
 const DROPPED: &str = "dropped by an operator, because it may have run before a restore or a recovery";

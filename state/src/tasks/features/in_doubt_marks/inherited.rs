@@ -5,24 +5,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{Doubt, Doubts};
+use super::{InDoubtMark, InDoubtMarks};
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
 use crate::types::TaskId;
 use crate::version::Version;
 use crate::{Delivery, PackedOptions, TaskSpec};
 
-impl Doubts {
+impl InDoubtMarks {
     /// Returns the part of the hash that only marks successions.
     pub(in crate::tasks) fn succession_digest(&self) -> u64 {
-        let marks = self.all.range((Doubt::AllSteps, TaskId(0))..=(Doubt::AllSteps, TaskId(u64::MAX)));
+        let marks = self.all.range((InDoubtMark::AllSteps, TaskId(0))..=(InDoubtMark::AllSteps, TaskId(u64::MAX)));
         marks.map(|mark| fingerprint(Tag::Doubt, mark)).fold(0, u64::wrapping_add)
     }
 
     /// Returns the last task id from before the last succession.
     fn last_inherited(&self) -> Option<TaskId> {
-        let &(doubt, task) = self.all.get_prev(&(Doubt::AllSteps, TaskId(u64::MAX)))?;
-        (doubt == Doubt::AllSteps).then_some(task)
+        let &(mark, task) = self.all.get_prev(&(InDoubtMark::AllSteps, TaskId(u64::MAX)))?;
+        (mark == InDoubtMark::AllSteps).then_some(task)
     }
 }
 
@@ -34,7 +34,7 @@ impl Tasks {
 
     /// Puts the steps of all present tasks in doubt.
     pub(crate) fn inherit_workflows(&mut self) {
-        self.add_doubt(self.records.last_id(), Doubt::AllSteps);
+        self.mark_in_doubt(self.records.last_id(), InDoubtMark::AllSteps);
     }
 
     /// Counts the tasks with steps whose work is not over, by kind. Visits all tasks.
@@ -50,29 +50,34 @@ impl Tasks {
 
     /// Returns true if a task or one of its ancestors may have gone on in a lost cluster.
     pub(in crate::tasks) fn is_inherited(&self, id: TaskId) -> bool {
-        let Some(last) = self.doubts.last_inherited() else { return false };
-        self.path_to_root(id).any(|task| task <= last || self.doubts.has(Doubt::Steps, task))
+        let Some(last) = self.in_doubt.last_inherited() else { return false };
+        self.path_to_root(id).any(|task| task <= last || self.in_doubt.has(InDoubtMark::Steps, task))
     }
 
-    /// Returns the doubt that a new task gets from its parent, or from the task that it replays.
-    pub(in crate::tasks) fn doubt_of_new(&self, spec: &TaskSpec, options: &PackedOptions) -> Option<Doubt> {
-        if self.doubts.all.is_empty() || options.is_empty() {
+    /// Returns the in-doubt mark that a new task gets from its parent, or from the task that it replays.
+    pub(in crate::tasks) fn in_doubt_mark_of_new(
+        &self,
+        spec: &TaskSpec,
+        options: &PackedOptions,
+    ) -> Option<InDoubtMark> {
+        if self.in_doubt.all.is_empty() || options.is_empty() {
             None
         } else if options.is_child() {
-            (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task)).then_some(Doubt::Start)
+            (spec.delivery == Delivery::AtMostOnce && self.is_inherited(options.parent()?.task))
+                .then_some(InDoubtMark::Start)
         } else {
-            self.doubt_of_replay(options.unpack().replay_of?)
+            self.in_doubt_mark_of_replay(options.unpack().replay_of?)
         }
     }
 
-    /// Returns the doubt about the task that repeats this one.
-    pub(in crate::tasks) fn doubt_of_replay(&self, ended: TaskId) -> Option<Doubt> {
+    /// Returns the in-doubt mark of the task that repeats this one.
+    pub(in crate::tasks) fn in_doubt_mark_of_replay(&self, ended: TaskId) -> Option<InDoubtMark> {
         let is_inherited = self.is_inherited(ended);
         // An operator drops the undo tasks of work that stands. A replay would repeat that work with new keys.
-        if self.doubts.has(Doubt::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
-            Some(Doubt::Start)
+        if self.in_doubt.has(InDoubtMark::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
+            Some(InDoubtMark::Start)
         } else {
-            is_inherited.then_some(Doubt::Steps)
+            is_inherited.then_some(InDoubtMark::Steps)
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The keeper: it keeps the files of a node equal to the catalog, and answers the reads that need them.
+//! The archiver: it keeps the files of a node equal to the catalog, and answers the reads that need them.
 
 mod reads;
 mod repair;
 
 use std::time::Duration;
 
+use super::archive_disk::{ArchiveDisk, Demand, ReadError, Space};
 use super::copies::{Copies, FileCopy};
 use super::fetcher::Fetcher;
 use super::handover::Handover;
 use super::scrubber::Scrubber;
-use super::shelf::{Demand, ReadError, Shelf, Space};
 use super::size_limit::{MARGIN_SHARE, SizeLimit};
 use super::{
     ArchiveMode, ArchiveSettings, Bundle, Catalog, Contents, FileName, Losses, Message, Question, Report, View, Work,
@@ -18,8 +18,8 @@ use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Nanos, NodeId};
 
-/// The keeper of the archive on one node.
-pub struct Keeper<S> {
+/// The archiver on one node.
+pub struct Archiver<S> {
     node: NodeId,
     settings: ArchiveSettings,
     copies: Copies<S>,
@@ -41,7 +41,7 @@ pub struct Keeper<S> {
     /// True from a failed write until no stored file is missing. Meanwhile no new file is written. Otherwise the voters
     /// would fill the ends of their disks with different files, and none would have the whole archive.
     fills_gaps_first: bool,
-    /// The time before which the shelf is not listed again.
+    /// The time before which the disk is not listed again.
     search_at: Nanos,
     size_limit: SizeLimit,
     /// `Some` while the cluster works without this node among the holders.
@@ -63,17 +63,17 @@ pub struct Health {
     pub repairs: u64,
     /// The file of the last repair.
     pub last_repaired: Option<FileName>,
-    /// True if files still have tasks that were removed, or may have them because the shelf cannot be listed.
+    /// True if files still have tasks that were removed, or may have them because the disk cannot be listed.
     pub has_removed_tasks: bool,
 }
 
-impl<S: Shelf> Keeper<S> {
-    /// Creates the keeper of a node. One without a shelf only reads, from the files of other nodes.
-    pub fn new(node: NodeId, settings: ArchiveSettings, shelf: Option<S>) -> Self {
+impl<S: ArchiveDisk> Archiver<S> {
+    /// Creates the archiver of a node. One without a disk only reads, from the files of other nodes.
+    pub fn new(node: NodeId, settings: ArchiveSettings, disk: Option<S>) -> Self {
         Self {
             node,
-            settings: if shelf.is_some() { settings } else { ArchiveSettings { mode: ArchiveMode::Off, ..settings } },
-            copies: Copies::new(shelf),
+            settings: if disk.is_some() { settings } else { ArchiveSettings { mode: ArchiveMode::Off, ..settings } },
+            copies: Copies::new(disk),
             fetcher: Fetcher::default(),
             scrubber: Scrubber::new(),
             view: None,
@@ -144,9 +144,9 @@ impl<S: Shelf> Keeper<S> {
         self.health.missing > 0 || (is_busy && self.health.failure.is_none())
     }
 
-    /// Returns the shelf, for tests.
-    pub fn shelf(&mut self) -> Option<&mut S> {
-        self.copies.shelf.as_mut()
+    /// Returns the disk, for tests.
+    pub fn disk(&mut self) -> Option<&mut S> {
+        self.copies.disk.as_mut()
     }
 
     fn follow(&mut self, view: Box<View>) {
@@ -214,7 +214,7 @@ impl<S: Shelf> Keeper<S> {
                 self.health.has_removed_tasks = true;
             }
             None => {
-                self.search_shelf(&view.catalog);
+                self.search_disk(&view.catalog);
                 self.attempt(|copies| copies.remove_needless(Some(&view.catalog)));
                 self.update_files(&view.catalog);
                 self.count_lacking(&view.catalog, effects);
@@ -313,14 +313,14 @@ impl<S: Shelf> Keeper<S> {
         }
     }
 
-    /// Returns the stored bundles of which the shelf has no intact file.
+    /// Returns the stored bundles of which the disk has no intact file.
     fn lacking<'a>(&'a self, catalog: &'a Catalog) -> impl Iterator<Item = FileName> + 'a {
-        let stored = files(catalog).filter(|(bundle, _)| bundle.is_stored() && self.copies.shelf.is_some());
+        let stored = files(catalog).filter(|(bundle, _)| bundle.is_stored() && self.copies.disk.is_some());
         stored.map(|(_, name)| name).filter(|name| !self.copies.has(*name))
     }
 
     fn may_write(&self) -> bool {
-        self.copies.shelf.is_some() && self.now >= self.write_at
+        self.copies.disk.is_some() && self.now >= self.write_at
     }
 
     /// Changes the files, and returns true if that has worked.
