@@ -29,7 +29,8 @@ impl ServerCertVerifier for OrCommonName {
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }))
                 if presented.is_empty() =>
             {
-                let (subject, wanted) = (subject::of(shown).unwrap_or_default(), format!("CN={}", host.to_str()));
+                let (subject, wanted) =
+                    (subject::distinguished_name(shown).unwrap_or_default(), format!("CN={}", host.to_str()));
                 // No value can pass for an attribute, because a `=` in it is escaped.
                 if subject.split(',').any(|attribute| attribute.eq_ignore_ascii_case(&wanted)) {
                     return Ok(ServerCertVerified::assertion());

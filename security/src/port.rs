@@ -98,7 +98,8 @@ impl PortServer {
             config.map_err(io::Error::other)?.with_client_cert_verifier(clients).with_cert_resolver(certificates);
         config.send_tls13_tickets = 0;
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await.map_err(with_remedy)?;
-        let subject = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(subject::of);
+        let subject =
+            stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(subject::distinguished_name);
         Ok((stream.into(), subject))
     }
 

@@ -9,7 +9,7 @@ use yasna::tags::{TAG_BMPSTRING, TAG_SEQUENCE, TAG_TELETEXSTRING};
 use yasna::{ASN1Result, BERReader};
 
 /// Returns the subject of a certificate, for example `CN=kafka,O=Example`.
-pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<String> {
+pub(crate) fn distinguished_name(certificate: &CertificateDer<'_>) -> Option<String> {
     in_words(EndEntityCert::try_from(certificate).ok()?.subject())
 }
 

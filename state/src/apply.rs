@@ -431,14 +431,14 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.tasks.follow_plans(time, step);
         self.tasks.follow_waits(time, step);
-        self.tasks.tend_jobs(time, pressure, step);
+        self.tasks.maintain_jobs(time, pressure, step);
         self.tasks.unpin();
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
         self.sweep_team(pressure);
         self.tasks.sweep(pressure);
-        self.tasks.tend_archive(time, self.quota);
+        self.tasks.maintain_archive(time, self.quota);
         self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.expire_uploads(time, || self.schedules.uploads());
         self.tasks.discard_steps();

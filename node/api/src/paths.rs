@@ -16,8 +16,8 @@ use nix::unistd::User;
 /// # Errors
 ///
 /// The message for the user, if the path is ambiguous or needs a shell.
-pub fn meant(written: impl AsRef<Path>) -> Result<PathBuf, String> {
-    meant_in(Path::new(""), written.as_ref())
+pub fn expand_home(written: impl AsRef<Path>) -> Result<PathBuf, String> {
+    expand_home_in(Path::new(""), written.as_ref())
 }
 
 /// Does the same for a path that begins in `folder` if it is relative.
@@ -25,7 +25,7 @@ pub fn meant(written: impl AsRef<Path>) -> Result<PathBuf, String> {
 /// # Errors
 ///
 /// The message for the user, if the path is ambiguous or needs a shell.
-pub fn meant_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
+pub fn expand_home_in(folder: &Path, written: &Path) -> Result<PathBuf, String> {
     let literal = folder.join(written);
     let mut parts = written.iter();
     let Some(user) = parts.next().and_then(OsStr::to_str).and_then(|first| first.strip_prefix('~')) else {
@@ -92,13 +92,13 @@ mod tests {
     #[test]
     fn a_tilde_at_the_beginning_is_a_home_folder() {
         let folder = tempfile::tempdir().unwrap();
-        let meant = |text: &str| meant_in(folder.path(), Path::new(text));
+        let expand_home = |text: &str| expand_home_in(folder.path(), Path::new(text));
         let (own, root) = (std::env::home_dir().unwrap(), User::from_name("root").unwrap().unwrap().dir);
-        assert_eq!(meant("~"), Ok(own.clone()));
-        assert_eq!(meant("~//a/b"), Ok(own.join("a/b")));
-        assert_eq!(meant("~root/a"), Ok(root.join("a")));
+        assert_eq!(expand_home("~"), Ok(own.clone()));
+        assert_eq!(expand_home("~//a/b"), Ok(own.join("a/b")));
+        assert_eq!(expand_home("~root/a"), Ok(root.join("a")));
         for literal in ["a/~/b", "./~/b", "a~", "/a/~", "price$", "Outer$Inner.class", "it's"] {
-            assert_eq!(meant(literal), Ok(folder.path().join(literal)));
+            assert_eq!(expand_home(literal), Ok(folder.path().join(literal)));
         }
     }
 
@@ -107,18 +107,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let old = folder.path().join("~/data");
         std::fs::create_dir_all(&old).unwrap();
-        let why = meant_in(folder.path(), Path::new("~/data")).unwrap_err();
+        let why = expand_home_in(folder.path(), Path::new("~/data")).unwrap_err();
         assert!(why.contains(old.to_str().unwrap()), "{why}");
-        assert_eq!(meant(&old), Ok(old));
+        assert_eq!(expand_home(&old), Ok(old));
     }
 
     #[test]
     fn the_syntax_of_a_shell_is_refused_unless_it_is_the_name_of_a_file() {
         for text in ["$HOME/data", "a/${name}/data", "data-$USER", "\"/var/data\"", "~no-such-user/data"] {
             let folder = tempfile::tempdir().unwrap();
-            assert!(meant_in(folder.path(), Path::new(text)).is_err(), "{text}");
+            assert!(expand_home_in(folder.path(), Path::new(text)).is_err(), "{text}");
             std::fs::create_dir_all(folder.path().join(text)).unwrap();
-            assert_eq!(meant_in(folder.path(), Path::new(text)), Ok(folder.path().join(text)));
+            assert_eq!(expand_home_in(folder.path(), Path::new(text)), Ok(folder.path().join(text)));
         }
     }
 }

@@ -153,7 +153,7 @@ impl Reader<'_> {
         let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
             return Ok(vec![text.into()]);
         };
-        let path = paths::meant_in(folder, Path::new(&text)).map_err(|why| {
+        let path = paths::expand_home_in(folder, Path::new(&text)).map_err(|why| {
             let key = flag.get_long().unwrap_or_default();
             self.error(value.span().start, &format!("`{text}` is not a value for `{key}`: {why}"))
         })?;

@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 pub(super) fn add(command: Command, path: &str) -> Command {
     match path {
         "node" | "doctor" | "config show" => command.mut_args(|flag| {
-            let heading = of(&flag);
+            let heading = heading_of(&flag);
             flag.help_heading(heading)
         }),
         "config" => command.mut_subcommands(|inner| {
@@ -18,7 +18,7 @@ pub(super) fn add(command: Command, path: &str) -> Command {
 }
 
 /// Returns the heading of a setting, or `None` if no subject covers the flag.
-pub(crate) fn of(flag: &Arg) -> Option<&'static str> {
+pub(crate) fn heading_of(flag: &Arg) -> Option<&'static str> {
     let name = flag.get_long()?;
     let subject = SUBJECTS.iter().find(|(_, prefixes)| prefixes.split(' ').any(|prefix| name.starts_with(prefix)));
     subject.map(|(heading, _)| *heading)

@@ -260,7 +260,7 @@ impl StartArgs {
     /// Returns a warning if the store should be a folder, and is none.
     fn missing_store(&self) -> Option<Diagnostic> {
         let place = self.store.as_ref().filter(|place| !place.to_string_lossy().contains("://"))?;
-        let folder = api::paths::meant(place).ok().filter(|folder| !folder.is_dir())?;
+        let folder = api::paths::expand_home(place).ok().filter(|folder| !folder.is_dir())?;
         let why = format!("there is no directory {} for the store", folder.display());
         Some(
             Diagnostic::new(Code::Config, why).hint("check --store and the mount; a node never creates this directory"),
@@ -311,7 +311,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
     let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
     let traces = Export::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
-    let start = traces.of(builder(args)).start();
+    let start = traces.enable_on(builder(args)).start();
     let node = tokio::select! {
         node = start => node.map_err(|error| error.diagnostic().clone())?,
         exit = signals.next() => return Ok(exit),

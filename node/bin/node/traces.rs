@@ -43,7 +43,7 @@ impl Export {
     }
 
     /// Lets a node trace its attempts, if their spans are exported.
-    pub(crate) fn of(&self, node: Builder) -> Builder {
+    pub(crate) fn enable_on(&self, node: Builder) -> Builder {
         if self.provider.is_some() { node.traces() } else { node }
     }
 
@@ -67,7 +67,7 @@ impl Export {
         Ok(Self {})
     }
 
-    pub(crate) fn of(&self, node: Builder) -> Builder {
+    pub(crate) fn enable_on(&self, node: Builder) -> Builder {
         node
     }
 

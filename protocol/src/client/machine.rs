@@ -99,8 +99,8 @@ impl Client {
         }
         self.on_time(now, effects);
         self.probe(now, effects);
-        self.tend_kept(now, effects);
-        self.tend_session(now, effects);
+        self.renew_kept_sessions(now, effects);
+        self.advance_session(now, effects);
     }
 
     /// Returns the time at which [`Input::Tick`] has something to do.
@@ -544,7 +544,7 @@ impl Client {
     // ---- the session ----
 
     /// Opens a session if a write waits for one, gives places to writes, renews the session and closes it.
-    fn tend_session(&mut self, now: Nanos, effects: &mut Effects) {
+    fn advance_session(&mut self, now: Nanos, effects: &mut Effects) {
         match &self.session {
             Session::None if self.queue.is_empty() => self.is_closing = false,
             Session::None => {
@@ -630,7 +630,7 @@ impl Client {
     }
 
     /// Renews the sessions of the application, and reports those that have ended without a renewal.
-    fn tend_kept(&mut self, now: Nanos, effects: &mut Effects) {
+    fn renew_kept_sessions(&mut self, now: Nanos, effects: &mut Effects) {
         if now < self.keepalive.next_wake() {
             return;
         }

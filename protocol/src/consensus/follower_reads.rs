@@ -124,7 +124,7 @@ impl Consensus {
 
     /// Repeats a lost question, gives up reads that cannot succeed, and answers the ones that can be answered. Called
     /// at the end of every step.
-    pub(super) fn tend_follower_reads(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn advance_follower_reads(&mut self, effects: &mut Vec<Effect>) {
         if self.follower_reads.count == 0 {
             return;
         }

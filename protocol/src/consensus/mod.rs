@@ -483,7 +483,7 @@ impl Consensus {
         if self.role == Role::Leader {
             self.answer_reads(effects);
         }
-        self.tend_follower_reads(effects);
+        self.advance_follower_reads(effects);
         self.tell(effects);
         if self.open.is_some() && self.commit.index > self.hinted {
             self.hinted = self.commit.index;

@@ -305,7 +305,7 @@ impl Master {
 
     /// Takes back the spared attempts of a worker that has died. This happens before its session ends in the same
     /// entry, which counts against all other tasks that ran there.
-    pub(super) fn spare(&mut self, now: Nanos, node: NodeId) {
+    pub(super) fn take_back_spared(&mut self, now: Nanos, node: NodeId) {
         for (fence, task) in self.grants_of(node) {
             if self.is_spared(now, task) {
                 self.releases.insert((task, fence), ReleaseCause::NotHeld);

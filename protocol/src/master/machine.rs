@@ -293,7 +293,7 @@ impl Master {
         }
         let mut commands = Vec::new();
         self.note_late(now);
-        self.spare_expired(now);
+        self.take_back_spared_of_expired(now);
         self.note_failing(now, effects);
         self.propose_noted(now, &mut commands);
         self.propose_expiry(now, &mut commands);
@@ -420,7 +420,7 @@ impl Master {
             }
             ClusterChange::Renewed(renewed) => {
                 for (session, deadline) in renewed {
-                    self.extend_session(now, session, deadline);
+                    self.exadvance_session(now, session, deadline);
                 }
             }
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),
@@ -494,14 +494,14 @@ impl Master {
 
     /// Takes back the spared attempts of workers whose sessions have ended by now, before these sessions expire in the
     /// log.
-    fn spare_expired(&mut self, now: Nanos) {
+    fn take_back_spared_of_expired(&mut self, now: Nanos) {
         if !self.is_expiry_due(now) {
             return;
         }
         let over: Vec<NodeId> = self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
         for node in over {
             if !self.is_prolonged(now, &self.workers[&node]) {
-                self.spare(now, node);
+                self.take_back_spared(now, node);
             }
         }
     }

@@ -108,7 +108,7 @@ impl OfferIndex {
         }
     }
 
-    pub(super) fn spare(&self, node: NodeId) -> Option<&Resources> {
+    pub(super) fn spare_resources(&self, node: NodeId) -> Option<&Resources> {
         self.listed.get(&node)?.1.spare.as_ref()
     }
 

@@ -56,7 +56,7 @@ impl Master {
         }
         let outside = self.workers.get(&node).and_then(|worker| worker.outside());
         if outside.is_none() && known.is_some_and(|known| known < incarnation) {
-            self.spare(now, node);
+            self.take_back_spared(now, node);
         }
         let worker = self.workers.entry(node).or_default();
         worker.greeted = Some(incarnation);
@@ -148,7 +148,7 @@ impl Master {
         effects: &mut Effects,
     ) {
         if let Some(lease) = lease {
-            self.extend_session(now, session, lease.deadline);
+            self.exadvance_session(now, session, lease.deadline);
         }
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let Some(own) = worker.session.as_ref().filter(|own| own.session == session) else { return };
@@ -159,7 +159,7 @@ impl Master {
     }
 
     /// Records that a session lasts at least until this deadline.
-    pub(super) fn extend_session(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime) {
+    pub(super) fn exadvance_session(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime) {
         let Some(&node) = self.sessions.get(&session) else { return };
         let Some(own) = self.workers.get_mut(&node).and_then(|worker| worker.session.as_mut()) else { return };
         // Placements have left the worker out if its session seemed to have ended.

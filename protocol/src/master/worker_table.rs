@@ -283,7 +283,7 @@ impl WorkerTable {
             let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
             let mut listing = Listing { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
             if self.indexes_resources && listing.load_rank.is_some() {
-                let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
+                let spare = self.earmarks.spare_resources(node, offer.free_beside(worker.ledger.resources()));
                 listing.spare = Some(spare).filter(|spare| !spare.is_empty());
                 has_collected = self.earmarks.complete(node).is_some();
             }
@@ -297,7 +297,7 @@ impl WorkerTable {
         let Some(index) = &mut self.extra_slots else { return };
         let listed = self.workers.get(&node).filter(|worker| worker.has_extra_slot()).and_then(|worker| {
             let offer = self.offers.offer(node)?;
-            let spare = self.earmarks.spare(node, offer.free_beside(worker.ledger.resources()));
+            let spare = self.earmarks.spare_resources(node, offer.free_beside(worker.ledger.resources()));
             Some((offer, Listing { load_rank: None, spare: Some(spare) }))
         });
         index.set(node, listed);

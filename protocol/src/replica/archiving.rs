@@ -102,7 +102,7 @@ impl Replica {
     }
 
     /// Sends the report of this node to the leader, or decides as the leader. Heartbeats provide the steps for it.
-    pub(super) fn tend_archive(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn advance_archiving(&mut self, now: Nanos, effects: &mut Effects) {
         if self.archiving.reports.is_empty() || self.state.version() < Version::V10 {
             return;
         }

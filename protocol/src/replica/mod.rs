@@ -459,14 +459,14 @@ impl Replica {
         self.note_crowd(effects);
         self.install(now, effects);
         self.propose_ticks(now);
-        self.tend_archive(now, effects);
+        self.advance_archiving(now, effects);
         self.propose_batch(now, effects);
         self.confirm_renewals(effects);
         self.end_stale_waits(now, effects);
         let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
         self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed || now < self.hosting_until);
         self.tell_part(effects);
-        self.tend_catch_up();
+        self.check_catch_up();
         self.end_roll_calls(now, effects);
         self.store_version(effects);
         self.save(now, effects);

@@ -47,7 +47,7 @@ impl ActorFailure {
     /// Returns true if a repetition of the message may succeed, and harms no host.
     #[doc(hidden)]
     #[must_use]
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Failed(_) | Self::UnreadableMessage(_) | Self::UnreadableState(_) | Self::Refused(_) => true,
             Self::KillsHosts | Self::Removed | Self::Rejected { .. } | Self::Unanswered(_) => false,

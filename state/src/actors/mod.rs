@@ -192,7 +192,7 @@ impl Actors {
     /// had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
         let may_repeat = self.frees_keys
-            && matches!(content, Content::Done(Err(failure)) if failure.may_pass())
+            && matches!(content, Content::Done(Err(failure)) if failure.is_transient())
             && actor.kind.purpose == SetPurpose::Actors
             && !self.dead.contains_key(&(actor.kind.clone(), id));
         once.is_some() && !may_repeat

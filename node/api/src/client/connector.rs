@@ -53,7 +53,7 @@ impl Connector {
         let host = uri.host().unwrap_or_default().to_owned();
         let https = match uri.scheme_str() {
             Some("unix") => {
-                let stream = UnixStream::connect(paths::meant(decoded(&host)?)?).await?;
+                let stream = UnixStream::connect(paths::expand_home(decoded(&host)?)?).await?;
                 return Ok(Line { stream: Box::new(stream), meter: Meter::default() });
             }
             Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NoAuthority)?.client()?),

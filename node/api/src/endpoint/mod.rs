@@ -54,7 +54,7 @@ macro_rules! endpoints {
                 let endpoint = $crate::endpoint::Endpoint::new(const { &axum::http::Method::$method }, $template);
                 #[cfg(test)]
                 let endpoint = endpoint.described(|operation| {
-                    operation.of::<$input, $answer>($group, $id, concat!($($summary),+)) $($($details)+)?;
+                    operation.declare::<$input, $answer>($group, $id, concat!($($summary),+)) $($($details)+)?;
                 });
                 endpoint $(.$flag())*
             };

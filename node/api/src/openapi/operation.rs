@@ -53,7 +53,7 @@ impl<'a> Operation<'a> {
     }
 
     /// Adds the names, the input and the response of the declaration.
-    pub(crate) fn of<I: Described, A: JsonSchema>(&mut self, group: &str, id: &str, summary: &str) -> &mut Self {
+    pub(crate) fn declare<I: Described, A: JsonSchema>(&mut self, group: &str, id: &str, summary: &str) -> &mut Self {
         self.json["tags"] = json!([self.for_kind(group)]);
         self.json["operationId"] = self.for_kind(id).into();
         self.json["summary"] = self.for_kind(summary.trim().trim_end_matches('.')).into();

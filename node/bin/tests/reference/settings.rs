@@ -30,7 +30,7 @@ pub(super) fn flags() -> Vec<Arg> {
 fn settings() -> String {
     let (mut page, mut flags) = (Markdown::default(), flags());
     for (title, _) in headings::SUBJECTS {
-        let is_meant = |arg: &mut Arg| headings::of(arg) == Some(title);
+        let is_meant = |arg: &mut Arg| headings::heading_of(arg) == Some(title);
         page.heading(3, title);
         page.table(
             ["key, flag, environment variable", "meaning", "default"],

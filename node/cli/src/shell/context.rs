@@ -154,7 +154,7 @@ fn folder() -> Option<PathBuf> {
 /// Returns the path in an environment variable, unless it is empty. `~` stands for the home folder.
 pub(crate) fn set(name: &str) -> Option<PathBuf> {
     let written = std::env::var_os(name).filter(|value| !value.is_empty())?;
-    Some(api::paths::meant(&written).unwrap_or_else(|_| written.into()))
+    Some(api::paths::expand_home(&written).unwrap_or_else(|_| written.into()))
 }
 
 fn unusable(path: &Path, why: &str) -> Diagnostic {

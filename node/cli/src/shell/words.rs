@@ -34,7 +34,7 @@ fn with_negative_numbers(arg: Arg) -> Arg {
 
 /// A shell replaces `~` neither after `--flag=` nor in a variable that a service manager sets.
 fn with_home(arg: Arg) -> Arg {
-    if is_path(&arg) { arg.value_parser(PathBufValueParser::new().try_map(paths::meant)) } else { arg }
+    if is_path(&arg) { arg.value_parser(PathBufValueParser::new().try_map(paths::expand_home)) } else { arg }
 }
 
 /// Returns true if the value of an argument is a path.
@@ -48,7 +48,7 @@ fn with_environment(arg: Arg) -> Arg {
     let is_flag = matches!(arg.get_action(), ArgAction::SetTrue);
     let arg = if is_flag { arg.value_parser(BoolishValueParser::new()) } else { arg };
     let Some(set) = std::env::var_os(name).and_then(|value| value.into_string().ok()) else { return arg };
-    let meant = meant(&arg, &set);
+    let meant = value_of_variable(&arg, &set);
     if meant.is_empty() && arg.get_id() != "join" {
         arg.env(Resettable::Reset)
     } else if meant.is_empty() || meant == set {
@@ -61,11 +61,13 @@ fn with_environment(arg: Arg) -> Arg {
 /// Returns true if the environment sets this argument.
 pub fn is_in_environment(arg: &Arg) -> bool {
     let set = arg.get_env().and_then(std::env::var_os);
-    set.is_some_and(|set| set.to_str().is_none_or(|set| !meant(arg, set).is_empty() || arg.get_id() == "join"))
+    set.is_some_and(|set| {
+        set.to_str().is_none_or(|set| !value_of_variable(arg, set).is_empty() || arg.get_id() == "join")
+    })
 }
 
 /// Returns the value that a variable of the environment gives to an argument.
-fn meant(arg: &Arg, set: &str) -> String {
+fn value_of_variable(arg: &Arg, set: &str) -> String {
     if arg.get_value_delimiter().is_some() { list(set) } else { bare(set).to_owned() }
 }
 

@@ -179,7 +179,7 @@ impl Exchange {
     /// Does the same for a call with a once key. A failure is confirmed at once, because another process may retry.
     async fn keyed_reply(&self, id: MessageId, frees_key: bool) -> Result<Bytes, Error> {
         let result = self.result(id).await?;
-        if frees_key && result.as_ref().is_err_and(ActorFailure::may_pass) {
+        if frees_key && result.as_ref().is_err_and(ActorFailure::is_transient) {
             // After an error, the next try gets the same failure and frees the key.
             let _ = self.write(Vec::new(), vec![id]).await;
         }

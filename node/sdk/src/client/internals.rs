@@ -303,7 +303,7 @@ impl ClientInternals for Client {
         let parent = submission::parent(self, &tasks, TaskDefinition::size).await?;
         tasks.iter_mut().for_each(|task| task.options.parent = parent);
         let span = SubmitSpan::begin(&tasks);
-        let operation = submission::of(tasks, span.exported());
+        let operation = submission::operation_for(tasks, span.exported());
         let result = async { Ok(self.write(operation).await?.try_into()?) }.await;
         span.end(&result);
         result

@@ -4,7 +4,7 @@ use crate::handler::exec::{Cut, Report};
 
 /// Returns what the report in this result lacks, whichever release has written it.
 #[must_use]
-pub fn of(result: &[u8], report: &Report) -> Cut {
+pub fn infer_cut(result: &[u8], report: &Report) -> Cut {
     Cut::parse(result).unwrap_or_else(|| Cut {
         stdout_bytes: missing(&report.stdout).unwrap_or_default(),
         stderr_bytes: missing(&report.stderr).unwrap_or_default(),

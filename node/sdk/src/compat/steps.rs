@@ -54,7 +54,7 @@ pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send
 }
 
 /// Returns the reason for a pause if the cluster is too old for this action.
-pub(crate) async fn obstacle(client: &Client, action: &StepAction) -> Option<String> {
+pub(crate) async fn why_unsupported(client: &Client, action: &StepAction) -> Option<String> {
     let what = match action {
         StepAction::First { .. } => "a wait for the first of several events",
         StepAction::Retry { .. } => "the retry of a step",

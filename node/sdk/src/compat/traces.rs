@@ -9,7 +9,7 @@ use protocol::worker::Run;
 use crate::client::{Client, ClientInternals as _};
 
 /// Returns the trace of an attempt's task. This reads the task only before version 4.
-pub(crate) async fn of(client: &Client, run: &Run) -> Option<String> {
+pub(crate) async fn read_trace(client: &Client, run: &Run) -> Option<String> {
     let client = client.clone().timeout(LABEL_TIMEOUT);
     if run.options.trace.is_some() || client.speaks(Version::V4).await != Ok(false) {
         return run.options.trace.clone();

@@ -311,7 +311,7 @@ where
 {
     let tasks = inputs.into_iter().map(move |input| Submit::typed::<H>(cx.client().clone(), &Sorted(input)));
     let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>));
-    Children { cx, name, upload, decode: from_json, is_reordered: hashed::is_in::<H::Output> }
+    Children { cx, name, upload, decode: from_json, is_reordered: hashed::fills_hash_collection::<H::Output> }
 }
 
 fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Children<'_, Bytes> {

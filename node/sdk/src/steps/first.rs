@@ -75,7 +75,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
     ) -> Self {
         self.sources.push(name.into());
         self.arms.push(Box::new(move |turn: &Turn<'_>, value: &[u8]| {
-            order::check(turn, || hashed::is_in::<T>(value));
+            order::check(turn, || hashed::fills_hash_collection::<T>(value));
             decode::<T>(value).map(|value| ready(Ok::<E, TaskError>(event(value))).boxed())
         }));
         self

@@ -12,7 +12,7 @@ use crate::canonical::is_hashed;
 use crate::handler::task;
 
 /// Returns true if this JSON, read as a `T`, puts several items into a hash map or hash set.
-pub(super) fn is_in<T: DeserializeOwned>(json: &[u8]) -> bool {
+pub(super) fn fills_hash_collection<T: DeserializeOwned>(json: &[u8]) -> bool {
     let is_found = Cell::new(false);
     let _ = task::decode(json).and_then(|value| T::deserialize(Probe { value, is_found: &is_found }));
     is_found.get()
@@ -107,9 +107,9 @@ mod tests {
     #[test]
     fn a_hashed_collection_with_several_items_is_found_at_any_depth() {
         let answer = br#"{"Yes": {"seats": {"1": null, "2": [3, 4]}}}"#;
-        assert!(is_in::<Answer<HashSet<u8>>>(answer));
-        assert!(!is_in::<Answer<BTreeSet<u8>>>(answer));
-        assert!(is_in::<HashMap<u8, u8>>(br#"{"1": 1, "2": 2}"#));
-        assert!(!is_in::<Vec<HashSet<u8>>>(b"[[1], []]"));
+        assert!(fills_hash_collection::<Answer<HashSet<u8>>>(answer));
+        assert!(!fills_hash_collection::<Answer<BTreeSet<u8>>>(answer));
+        assert!(fills_hash_collection::<HashMap<u8, u8>>(br#"{"1": 1, "2": 2}"#));
+        assert!(!fills_hash_collection::<Vec<HashSet<u8>>>(b"[[1], []]"));
     }
 }

@@ -171,7 +171,7 @@ impl<'a> Turn<'a> {
         if self.phase() == Some(Phase::Halted) {
             return pending().await;
         }
-        if let Some(why) = compat::steps::obstacle(self.cx.client(), &action).await {
+        if let Some(why) = compat::steps::why_unsupported(self.cx.client(), &action).await {
             return self.pause(&why).await;
         }
         let has_run = matches!(action, StepAction::Store { .. } | StepAction::Fail { .. } | StepAction::Retry { .. });

@@ -103,7 +103,7 @@ impl Source {
             return Ok(Self::File(file.clone()));
         }
         let report = Report::parse(result).ok_or("no worker has reported it")?;
-        let cut = cuts::of(result, &report);
+        let cut = cuts::infer_cut(result, &report);
         let (bytes, missing) = match stream {
             Stream::Stdout => (report.stdout, cut.stdout_bytes),
             Stream::Stderr => (report.stderr, cut.stderr_bytes),

@@ -18,7 +18,7 @@ pub(crate) async fn parent<T>(client: &Client, tasks: &[T], size: fn(&T) -> usiz
 }
 
 /// Returns the operation for these tasks. Their trace is left out if it would make the operation too large.
-pub(crate) fn of(tasks: Vec<TaskDefinition>, span: Option<Span>) -> Operation {
+pub(crate) fn operation_for(tasks: Vec<TaskDefinition>, span: Option<Span>) -> Operation {
     let traced = span.map(|span| Operation::submit(tasks.iter().map(|task| traced(task.clone(), &span)).collect()));
     traced.filter(|operation| operation.size() + MARGIN <= MAX_COMMAND).unwrap_or_else(|| Operation::submit(tasks))
 }

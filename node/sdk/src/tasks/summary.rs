@@ -13,7 +13,7 @@ use crate::handler::word::Word;
 
 /// Returns the beginning of a task's command or input, if the details have it.
 #[must_use]
-pub fn of(task: &TaskDetails) -> Option<String> {
+pub fn summarize(task: &TaskDetails) -> Option<String> {
     let start = task.input_start.as_deref()?;
     let text = if task.definition.spec.kind == EXEC {
         command_line(start)?

@@ -58,7 +58,7 @@ impl Store {
         let wrong = |why: String| Diagnostic::new(Code::Config, format!("cannot use the store `{place}`: {why}"));
         let backend: Arc<dyn Backend> = match (place.split_once("://"), config) {
             (None, _) => {
-                let root = std::path::absolute(paths::meant(place).map_err(wrong)?);
+                let root = std::path::absolute(paths::expand_home(place).map_err(wrong)?);
                 Arc::new(Folder::new(root.map_err(|error| wrong(error.to_string()))?))
             }
             #[cfg(feature = "s3")]

@@ -97,7 +97,7 @@ fn is_public(request: &Request) -> bool {
 fn purpose(request: &Request) -> Purpose {
     if !request.method().is_safe() {
         Purpose::Change
-    } else if stale::is_in(request.uri()) {
+    } else if stale::is_requested_by(request.uri()) {
         Purpose::StaleRead
     } else {
         Purpose::Read

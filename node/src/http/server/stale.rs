@@ -25,7 +25,7 @@ pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
 }
 
 /// Returns true if the parameter is set in this address. The steps before [`answer`] use this.
-pub(crate) fn is_in(uri: &Uri) -> bool {
+pub(crate) fn is_requested_by(uri: &Uri) -> bool {
     without_flag(uri).is_some_and(|(_, is_set)| is_set)
 }
 

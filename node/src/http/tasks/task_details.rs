@@ -53,7 +53,7 @@ async fn ask_cluster(state: &HttpState, headers: &HeaderMap, ended: &[TaskId]) -
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
     let options = &details.definition.options;
-    task.summary = summary::of(details);
+    task.summary = summary::summarize(details);
     task.key = details.definition.chosen_key().map(str::to_owned);
     task.schedule.clone_from(&options.schedule);
     task.submitter.clone_from(&options.submitter);

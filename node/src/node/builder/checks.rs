@@ -169,7 +169,7 @@ impl Builder {
         for path in
             others.into_iter().flatten().chain(tls).chain(self.zookeeper.iter_mut().flat_map(ZooKeeperPort::paths))
         {
-            *path = paths::meant(&path).map_err(|why| wrong(format!("cannot use {}: {why}", path.display())))?;
+            *path = paths::expand_home(&path).map_err(|why| wrong(format!("cannot use {}: {why}", path.display())))?;
         }
         Ok(())
     }

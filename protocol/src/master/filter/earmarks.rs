@@ -20,7 +20,7 @@ pub(in crate::master) struct Spare<'a> {
 impl<'a> Spare<'a> {
     pub(in crate::master) fn of(node: NodeId, cluster: ClusterView<'a>) -> Self {
         Self {
-            amounts: cluster.workers.offers().spare(node).cloned().unwrap_or_default(),
+            amounts: cluster.workers.offers().spare_resources(node).cloned().unwrap_or_default(),
             earmarks: cluster.workers.earmarks().in_force(node, cluster.now).cloned().collect(),
             placed: Vec::new(),
         }

@@ -131,7 +131,7 @@ impl Earmarks {
     }
 
     /// Returns the spare part of a worker's free resources.
-    pub(in crate::master) fn spare(&self, node: NodeId, mut free: Resources) -> Resources {
+    pub(in crate::master) fn spare_resources(&self, node: NodeId, mut free: Resources) -> Resources {
         self.at(node).filter(|_| !self.are_spare).for_each(|earmark| earmark.withhold(&mut free));
         free
     }

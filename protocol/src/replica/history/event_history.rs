@@ -159,7 +159,8 @@ impl EventHistory {
     /// on that of the cluster.
     pub(in crate::replica) fn page(&self, query: &EventsAfter, now: Nanos, time: ClusterTime) -> EventPage {
         let later = self.events.range((Bound::Excluded(query.after), Bound::Unbounded));
-        let mut visible = later.map(|(_, recorded)| recorded).filter(|recorded| recorded.is_in(&query.prefix));
+        let mut visible =
+            later.map(|(_, recorded)| recorded).filter(|recorded| recorded.is_visible_under(&query.prefix));
         let events: Vec<_> = visible.by_ref().take(PAGE_MAX).map(|recorded| recorded.told(now, time)).collect();
         let has_more = visible.next().is_some();
         let next = match events.last() {
@@ -177,7 +178,7 @@ impl EventHistory {
 }
 
 impl Recorded {
-    fn is_in(&self, prefix: &str) -> bool {
+    fn is_visible_under(&self, prefix: &str) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.starts_with(prefix))
     }
 

@@ -49,7 +49,7 @@ impl Replica {
     }
 
     /// Checks whether this node has caught up.
-    pub(in crate::replica) fn tend_catch_up(&mut self) {
+    pub(in crate::replica) fn check_catch_up(&mut self) {
         let has_all = match self.catch_up {
             CatchUp::Done => return,
             _ if self.consensus.role() == Role::Leader => self.consensus.is_at_work(),

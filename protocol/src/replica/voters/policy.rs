@@ -123,7 +123,7 @@ pub(in crate::replica) fn next(view: &View<'_>) -> Next {
     if learners != *view.learners && has_majority(view, view.voters) {
         return Next::Change { voters: view.voters.clone(), learners };
     }
-    match seats.obstacle(view, moves_votes) {
+    match seats.why_stuck(view, moves_votes) {
         Some(obstacle) => Next::Wait(obstacle),
         None => Next::Nothing,
     }
@@ -221,7 +221,7 @@ impl Seats {
     }
 
     /// Returns the reason why no step is possible although the configuration is not as wanted.
-    fn obstacle(&self, view: &View<'_>, moves_votes: bool) -> Option<String> {
+    fn why_stuck(&self, view: &View<'_>, moves_votes: bool) -> Option<String> {
         if moves_votes {
             return Some("a majority of the voters, old and new".into());
         }

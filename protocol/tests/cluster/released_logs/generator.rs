@@ -127,7 +127,7 @@ impl<'a> Generator<'a> {
             93..=94 => self.steer_job(),
             95..=97 => self.drive_actor(),
             98..=99 if has_room => self.submit(),
-            100..=104 => self.tend_archive(),
+            100..=104 => self.change_archive(),
             105..=106 if has_room => self.submit_with_upload(),
             107..=109 if has_room => self.signal_with_start(),
             _ => self.work(),

@@ -21,7 +21,7 @@ impl Tasks {
     }
 
     /// Does a portion of the work on bundles and keys that is due at `time`.
-    pub(crate) fn tend_archive(&mut self, time: ClusterTime, quota: Quota) {
+    pub(crate) fn maintain_archive(&mut self, time: ClusterTime, quota: Quota) {
         self.expire_archived_keys(time);
         let due = |next: Option<(ClusterTime, u64)>| next.filter(|(due, _)| *due <= time).map(|(_, number)| number);
         for _ in 0..BUNDLES_AT_ONCE {

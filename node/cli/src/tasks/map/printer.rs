@@ -18,7 +18,7 @@ use super::work::Task;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::cut;
-use crate::tasks::outputs::{Copied, OutputError, Outputs, ResultsFolder};
+use crate::tasks::outputs::{Copied, OutputError, Outputs, ResultsDirectory};
 
 /// The flag for the destination of outputs.
 #[derive(Debug, clap::Args)]
@@ -32,7 +32,7 @@ pub(super) struct ResultsArgs {
 /// The destination of the lines of a run.
 pub(super) struct Printer {
     pub(super) outputs: Outputs,
-    pub(super) folder: Option<ResultsFolder>,
+    pub(super) folder: Option<ResultsDirectory>,
     output: Output,
     fetches: Semaphore,
 }
@@ -42,7 +42,7 @@ impl Printer {
     pub(super) fn new(args: &ResultsArgs, frame: &Frame, outage_max: Option<Duration>) -> Result<Self, Diagnostic> {
         Ok(Self {
             outputs: Outputs::new(frame.cluster()?, &frame.output, outage_max),
-            folder: args.results.as_deref().map(ResultsFolder::create).transpose()?,
+            folder: args.results.as_deref().map(ResultsDirectory::create).transpose()?,
             output: frame.output.clone(),
             fetches: Semaphore::new(FETCHES_MAX),
         })

@@ -21,7 +21,7 @@ pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option
         let task = first(&cluster, open).await;
         *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
         if let Some(task) = task
-            && let Some(why) = obstacle(&cluster, &task).await
+            && let Some(why) = why_blocked(&cluster, &task).await
             && noted.as_ref() != Some(&why)
         {
             output.note(format!("{} waits: {why}", task.id));
@@ -35,7 +35,7 @@ pub(super) async fn warn_if_stuck(job: &Job, cluster: &Cluster, output: &Output)
     let cluster = cluster.clone().timeout(TIMEOUT);
     if let Some(id) = job.first_unfinished.as_deref()
         && let Ok(task) = cluster.fetch(task::GET.at(id)).await
-        && let Some(why) = obstacle(&cluster, &task).await
+        && let Some(why) = why_blocked(&cluster, &task).await
     {
         output.warning(&format!("{id} waits: {why}"));
     }
@@ -55,7 +55,7 @@ async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
 
 /// Returns the reason why a task cannot start until an operator acts. The run goes on waiting, because the only node
 /// with a label may be restarting. A node of the first release gives no reasons.
-async fn obstacle(cluster: &Cluster, task: &Task) -> Option<String> {
+async fn why_blocked(cluster: &Cluster, task: &Task) -> Option<String> {
     if task.state != TaskState::Pending || task.waits_for.is_some() {
         return None;
     }

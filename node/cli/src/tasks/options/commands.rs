@@ -66,7 +66,7 @@ impl CommandOptions {
     }
 
     /// Returns the folder if the user has named one.
-    pub(crate) fn named_folder(&self) -> Result<Option<Word>, Diagnostic> {
+    pub(crate) fn named_directory(&self) -> Result<Option<Word>, Diagnostic> {
         self.folder.is_some().then(|| self.folder()).transpose()
     }
 

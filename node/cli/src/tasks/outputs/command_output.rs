@@ -30,7 +30,7 @@ impl CommandOutput {
     /// Parses the result of a command. Returns `None` if it is something else.
     pub(crate) fn parse(task: &str, result: &[u8]) -> Option<Self> {
         let report = Report::parse(result)?;
-        let cut = cuts::of(result, &report);
+        let cut = cuts::infer_cut(result, &report);
         Some(Self { task: task.to_owned(), report, cut, files: OutputFiles::parse(result) })
     }
 

@@ -31,7 +31,7 @@ use bytes::Bytes;
 pub(crate) use command_output::CommandOutput;
 pub(crate) use copied::Copied;
 use parking_lot::Mutex;
-pub(crate) use results_folder::ResultsFolder;
+pub(crate) use results_folder::ResultsDirectory;
 use sdk::handler::outputs::{OutputFile, Stream};
 
 use self::absences::{ABSENCE_MAX, Absences};

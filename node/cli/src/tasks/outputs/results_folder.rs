@@ -23,14 +23,14 @@ use super::{CommandOutput, Copied, LOAD_MAX, OutputError, Outputs, Sink, results
 
 /// A folder for outputs.
 #[derive(Debug)]
-pub(crate) struct ResultsFolder {
+pub(crate) struct ResultsDirectory {
     pub(crate) path: PathBuf,
     earlier: RefCell<EarlierFiles>,
     /// True if this run has added to the index.
     has_indexed: Cell<bool>,
 }
 
-impl ResultsFolder {
+impl ResultsDirectory {
     /// Creates the folder if it is missing, and checks that it takes files.
     pub(crate) fn create(path: &Path) -> Result<Self, Diagnostic> {
         match fs::create_dir_all(path).and_then(|()| tempfile::tempfile_in(path)) {
@@ -160,7 +160,7 @@ impl ResultsFolder {
     }
 }
 
-impl Drop for ResultsFolder {
+impl Drop for ResultsDirectory {
     fn drop(&mut self) {
         if self.has_indexed.get() {
             // An index that is not sorted is still complete.
@@ -206,7 +206,7 @@ mod tests {
 
     /// Saves line 7 in a run of its own, and returns the warnings.
     async fn save(place: &Path, stdout: &str, stderr: &str, is_done: bool) -> Result<String, OutputError> {
-        let folder = ResultsFolder::create(place).unwrap();
+        let folder = ResultsDirectory::create(place).unwrap();
         let outputs = Outputs::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
         let result = serde_json::json!({ "stdout": stdout, "stderr": stderr }).to_string();
         folder

@@ -43,7 +43,7 @@ impl RuleFiles {
 
     /// Records the states of the targets on this machine.
     pub(super) fn watch(&self, options: &CommandOptions) -> Result<Targets, Diagnostic> {
-        let folder = options.named_folder()?.map(|Word(folder)| PathBuf::from(folder)).unwrap_or_default();
+        let folder = options.named_directory()?.map(|Word(folder)| PathBuf::from(folder)).unwrap_or_default();
         Ok(Targets::watch(self.targets().map(|target| folder.join(target))))
     }
 

@@ -125,7 +125,8 @@ impl Args {
             );
             (set.kind, set.payload) = (Some(task.kind), task.payload);
         } else if has_command || *options != CommandOptions::default() {
-            let (command, folder) = (Vec::from_iter(self.command.iter().cloned().map(Word)), options.named_folder()?);
+            let (command, folder) =
+                (Vec::from_iter(self.command.iter().cloned().map(Word)), options.named_directory()?);
             let mut parts = json!({ "command": command, "folder": folder, "env": env });
             files.add_to_json(&mut parts);
             set.exec = Some(to_raw_value(&parts).expect("it is JSON already"));

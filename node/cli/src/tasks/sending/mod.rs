@@ -114,7 +114,7 @@ impl CommandFiles {
     /// Returns a command with these files. If there are any, it needs no directory of this machine.
     pub(crate) fn add_to(self, command: ExecPayload) -> ExecPayload {
         let command = ExecPayload { send: self.send, send_names: self.send_names, returned: self.returned, ..command };
-        if command.has_workspace() { command.without_folder() } else { command }
+        if command.has_workspace() { command.without_directory() } else { command }
     }
 
     /// Adds the fields that are not empty to the JSON object of a command.

@@ -128,7 +128,7 @@ impl ExecPayload {
 
     /// Returns this command without the directory of its submitter.
     #[must_use]
-    pub fn without_folder(self) -> Self {
+    pub fn without_directory(self) -> Self {
         Self { folder: None, preferred_folder: None, real_folder: None, ..self }
     }
 

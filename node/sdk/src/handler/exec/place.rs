@@ -83,7 +83,7 @@ impl Grounds {
             (None, None) => None,
         };
         if let Some(folder) = exec.folder.as_ref().and(place.folder.as_deref())
-            && let Some(why) = obstacle(folder)
+            && let Some(why) = why_unusable(folder)
         {
             return Err(self.decline("directory", folder, &why));
         }
@@ -109,7 +109,7 @@ impl Grounds {
     fn if_usable(&self, Word(folder): &Word, place: &mut Place) -> Result<PathBuf, TaskError> {
         let folder = Path::new(folder);
         let is_data = || self.is_data(folder).then(|| "it is inside the node's data directory".to_owned());
-        let Some(why) = obstacle(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
+        let Some(why) = why_unusable(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
         let node = self.node.as_deref().unwrap_or("this node");
         let problem = if is_missing(folder) {
             format!("does not exist on {node}")
@@ -184,12 +184,12 @@ impl Place {
 
 /// Returns the path under which this node has the directory of a command.
 fn local_name<'a>(folder: &'a Word, exec: &'a ExecPayload) -> &'a Word {
-    let is_usable = |Word(path): &Word| obstacle(Path::new(path)).is_none();
+    let is_usable = |Word(path): &Word| why_unusable(Path::new(path)).is_none();
     exec.real_folder.as_ref().filter(|real| !is_usable(folder) && is_usable(real)).unwrap_or(folder)
 }
 
 /// Returns the reason why no command can start in a directory, if there is one.
-fn obstacle(folder: &Path) -> Option<String> {
+fn why_unusable(folder: &Path) -> Option<String> {
     match fs::metadata(folder) {
         Ok(found) if !found.is_dir() => Some("it is not a directory".to_owned()),
         Ok(_) => access(folder, AccessFlags::X_OK).err().map(|error| error.desc().to_owned()),

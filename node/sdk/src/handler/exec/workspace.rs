@@ -25,7 +25,7 @@ use super::ExecPayload;
 use super::contents::{Archive, Contents};
 use super::written::{Printed, with_returned};
 use crate::client::ClientInternals as _;
-use crate::handler::outputs::{OutputFile, OutputStore, ScratchDirectory, Spool, Stream, TemporaryFolder};
+use crate::handler::outputs::{OutputFile, OutputStore, ScratchDirectory, Spool, Stream, TemporaryDirectory};
 use crate::handler::reports::store_detail;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -33,13 +33,13 @@ use crate::handler::word::Word;
 
 /// The parent of a node's workspaces, which exists while there are any. After a crash, the next start removes it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Workspaces(Arc<Mutex<Weak<TemporaryFolder>>>);
+pub(super) struct Workspaces(Arc<Mutex<Weak<TemporaryDirectory>>>);
 
 /// The working directory of one attempt. It is removed when this is dropped.
 pub(super) struct Workspace {
     contents: Arc<Contents>,
     /// The directory and its parent, until they are removed.
-    directories: Option<(ScratchDirectory, Arc<TemporaryFolder>)>,
+    directories: Option<(ScratchDirectory, Arc<TemporaryDirectory>)>,
 }
 
 impl Workspaces {
@@ -73,7 +73,7 @@ impl Workspaces {
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
         let folder = Some(Word(workspace.contents.root.clone().into()));
-        *exec = ExecPayload { folder, ..std::mem::take(exec).without_folder() };
+        *exec = ExecPayload { folder, ..std::mem::take(exec).without_directory() };
         Ok(Some(workspace))
     }
 
@@ -84,12 +84,12 @@ impl Workspaces {
         Ok(Workspace { contents, directories: Some((directory, parent)) })
     }
 
-    fn parent(&self) -> io::Result<Arc<TemporaryFolder>> {
+    fn parent(&self) -> io::Result<Arc<TemporaryDirectory>> {
         let mut known = self.0.lock();
         if let Some(parent) = known.upgrade().filter(|parent| !parent.is_removed()) {
             return Ok(parent);
         }
-        let parent = Arc::new(TemporaryFolder::new()?);
+        let parent = Arc::new(TemporaryDirectory::new()?);
         *known = Arc::downgrade(&parent);
         Ok(parent)
     }

@@ -10,7 +10,7 @@ use actors::links::cluster::{FileId, FileKind};
 use actors::store::spare::{DRAFT_PREFIX, Worth};
 use tempfile::NamedTempFile;
 
-use super::temporary::TemporaryFolder;
+use super::temporary::TemporaryDirectory;
 use crate::mutex::lock;
 
 /// One of the directories in which a node keeps the outputs and logs of tasks.
@@ -46,7 +46,7 @@ pub struct LocalFile {
 pub(super) struct OutputDirs {
     data: Option<PathBuf>,
     /// The substitute for a data directory.
-    temporary: Mutex<Option<TemporaryFolder>>,
+    temporary: Mutex<Option<TemporaryDirectory>>,
     /// The output directories whose own names this process has made durable.
     durable: Mutex<Vec<OutputDir>>,
     cleared: Once,
@@ -94,8 +94,8 @@ impl OutputDirs {
         // A data directory is not created again. If it was removed, the node stops.
         if self.data.is_none() {
             let mut temporary = lock(&self.temporary);
-            if temporary.as_ref().is_none_or(TemporaryFolder::is_removed) {
-                temporary.insert(TemporaryFolder::new()?).warn_if_in_memory();
+            if temporary.as_ref().is_none_or(TemporaryDirectory::is_removed) {
+                temporary.insert(TemporaryDirectory::new()?).warn_if_in_memory();
             }
         }
         let folder = self.folder(dir)?;

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 pub(crate) use spool::Spool;
 pub use store::{OutputStore, log_part};
-pub(crate) use temporary::TemporaryFolder;
+pub(crate) use temporary::TemporaryDirectory;
 
 /// The fields of a command's result that name its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,13 +18,13 @@ use super::scratch::{self, ScratchDirectory};
 /// A directory that is removed when this is dropped. If its process is killed, the machine's next node removes
 /// it.
 #[derive(Debug)]
-pub(crate) struct TemporaryFolder {
+pub(crate) struct TemporaryDirectory {
     folder: ScratchDirectory,
     owner: u32,
     _lock: File,
 }
 
-impl TemporaryFolder {
+impl TemporaryDirectory {
     pub(crate) fn new() -> io::Result<Self> {
         let (parent, fallback) = parents();
         Self::new_in(&parent).or_else(|error| Self::new_in(&fallback.ok_or(error)?))
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn only_the_folder_of_an_ended_process_of_this_machine_is_replaced() {
         let parent = tempfile::tempdir().unwrap();
-        let locked = TemporaryFolder::new_in(parent.path()).unwrap();
+        let locked = TemporaryDirectory::new_in(parent.path()).unwrap();
         let (own, ended) = (machine_prefix(), Pid::from_raw(i32::MAX));
         let named = |prefix: &str, pid: Pid| parent.path().join(format!("{prefix}{pid}-a"));
         let folders = [
@@ -119,7 +119,7 @@ mod tests {
             named(&own, Pid::this()),
         ];
         folders.iter().for_each(|folder| fs::create_dir_all(folder.join("outputs")).unwrap());
-        TemporaryFolder::new_in(parent.path()).unwrap();
+        TemporaryDirectory::new_in(parent.path()).unwrap();
         assert_eq!(folders.map(|folder| folder.exists()), [true, true, true, false, false]);
     }
 }

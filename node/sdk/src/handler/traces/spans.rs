@@ -54,7 +54,7 @@ impl AttemptSpan {
     /// Begins the span.
     pub async fn begin(client: &Client, run: &Run) -> Self {
         let (grant, id) = (&run.grant, run.grant.attempt.task);
-        let Some(parent) = compat::traces::of(client, run).await else { return Self(None) };
+        let Some(parent) = compat::traces::read_trace(client, run).await else { return Self(None) };
         let submission = Span { parent, state: run.options.trace_state.clone() };
         let attributes = [
             task(id),

@@ -107,7 +107,8 @@ impl WatchClient {
     pub fn begin(&self) {
         let thread = self.shared.thread.get_or_init(|| {
             let shared = Arc::downgrade(&self.shared);
-            let begun = std::thread::Builder::new().name("tenure-witness".into()).spawn(move || tend(&shared));
+            let begun =
+                std::thread::Builder::new().name("tenure-witness".into()).spawn(move || keep_nodes_informed(&shared));
             begun.ok().map(|thread| thread.thread().clone())
         });
         if let Some(thread) = thread {
@@ -125,7 +126,7 @@ impl Shared {
     }
 }
 
-fn tend(shared: &Weak<Shared>) {
+fn keep_nodes_informed(shared: &Weak<Shared>) {
     let mut connections: BTreeMap<NodeId, Connection> = BTreeMap::new();
     let mut missed: BTreeMap<NodeId, Missed> = BTreeMap::new();
     while let Some(shared) = shared.upgrade() {

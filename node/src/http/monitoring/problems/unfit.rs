@@ -50,14 +50,16 @@ pub(super) async fn tasks(
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
-        if let Some(closest) = answers.get(&index).and_then(obstacle).or_else(|| obstacle_in_offers(&need, workers)) {
+        if let Some(closest) =
+            answers.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
+        {
             let need = unmet_part(need, &closest, &found);
             found.entry(need).or_insert(Finding { closest, tasks, due: Some(example) });
         }
     }
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
-        if let Some(closest) = obstacle_in_offers(&need, workers).filter(needs_operator) {
+        if let Some(closest) = closest_workers_in_offers(&need, workers).filter(needs_operator) {
             let need = unmet_part(need, &closest, &found);
             let finding = found.entry(need).or_insert(Finding { closest, tasks: 0, due: None });
             if finding.due.is_none() {
@@ -92,19 +94,19 @@ async fn ask(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTr
 }
 
 /// Returns the workers that come closest, unless the task only waits for its turn at some worker.
-fn obstacle(wait: &TaskWait) -> Option<WorkerGroup> {
+fn closest_workers(wait: &TaskWait) -> Option<WorkerGroup> {
     let is_stuck =
         |it: &WorkerGroup| needs_operator(it) || matches!(it.unfit, Some(Unfit::PARENTS | Unfit::UNREACHABLE));
     let closest = closest_first(wait).into_iter().find(|group| group.unfit != Some(Unfit::KIND))?;
     wait.workers.iter().all(is_stuck).then(|| closest.clone())
 }
 
-fn obstacle_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
+fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
     let workers = workers.get(need.kind.as_str())?;
     if workers.iter().any(|&(_, offer, is_drained)| Unfit::check_without_master(need, offer, is_drained).is_ok()) {
         return None;
     }
-    obstacle(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
+    closest_workers(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
 }
 
 /// Returns a need without its resources, if tasks of any size have the same obstacle.

@@ -120,7 +120,7 @@ impl Edit {
                 }
                 returned.iter().for_each(|returned| order.returned.clone_from(returned));
                 if order.has_workspace() {
-                    *order = std::mem::take(order).without_folder();
+                    *order = std::mem::take(order).without_directory();
                 }
             });
             edit_variables(schedule, |all| all.extend(env.clone()));

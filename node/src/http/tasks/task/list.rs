@@ -134,7 +134,9 @@ impl Listing {
             // A cluster without summaries refuses this query.
             let found = search::find_by_origin(&self.client, &self.search, range, LIST_MAX, Duration::ZERO).await?;
             let (mut page, next) = self.with_details(found).await?;
-            page.retain(|row| row.details.as_ref().and_then(summary::of).is_some_and(|line| line.contains(text)));
+            page.retain(|row| {
+                row.details.as_ref().and_then(summary::summarize).is_some_and(|line| line.contains(text))
+            });
             rows.append(&mut page);
             if rows.len() > limit {
                 rows.truncate(limit);

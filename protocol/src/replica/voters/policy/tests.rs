@@ -183,7 +183,7 @@ impl Bench {
         steps
     }
 
-    fn obstacle(&mut self) -> String {
+    fn why_stuck(&mut self) -> String {
         match self.run() {
             (_, Next::Wait(obstacle)) => obstacle,
             other => panic!("waits for nothing: {other:?}"),
@@ -228,7 +228,7 @@ fn a_cluster_as_it_shall_be_stays_as_it_is_whoever_else_is_here() {
 fn d4_a_promoted_node_listens_first_and_votes_when_it_is_caught_up() {
     let mut bench = Bench::new(&[1, 2, 3], &[4, 5]);
     bench.slow = nodes(&[5]);
-    assert_eq!(bench.promote(5).obstacle(), format!("{} to catch up", NodeId(5)));
+    assert_eq!(bench.promote(5).why_stuck(), format!("{} to catch up", NodeId(5)));
     assert_eq!(bench.steps, ["123|5"]);
     bench.slow.clear();
     assert_eq!(bench.steps(), ["1235|"]);
@@ -244,10 +244,10 @@ fn d4_a_cluster_grows_from_one_to_three_to_five_without_even_stops() {
 #[test]
 fn d4_a_single_voter_of_three_waits_for_two_others_unless_one_was_named() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
-    assert_eq!(bench.remove(2).remove(3).obstacle(), "2 more members that may vote");
+    assert_eq!(bench.remove(2).remove(3).why_stuck(), "2 more members that may vote");
     assert_eq!(bench.steps, ["1|"]);
     bench.here.insert(NodeId(4));
-    assert_eq!(bench.obstacle(), "1 more member that may vote");
+    assert_eq!(bench.why_stuck(), "1 more member that may vote");
     assert_eq!(bench.steps, ["1|4"], "if it died with its disk, node 1 could never go on");
     bench.here.insert(NodeId(5));
     assert_eq!(bench.steps(), ["1|45", "145|"]);
@@ -255,7 +255,7 @@ fn d4_a_single_voter_of_three_waits_for_two_others_unless_one_was_named() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
     bench.remove(2).remove(3).run();
     bench.here.insert(NodeId(4));
-    assert_eq!(bench.promote(4).obstacle(), "1 more member that may vote");
+    assert_eq!(bench.promote(4).why_stuck(), "1 more member that may vote");
     assert_eq!(bench.steps, ["1|4", "14|"]);
 }
 
@@ -274,7 +274,7 @@ fn d4_a_voter_that_is_to_go_leaves_when_its_successor_is_ready() {
 #[test]
 fn d4_a_voter_that_is_to_go_goes_although_nobody_can_come() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
-    assert_eq!(bench.remove(3).obstacle(), "1 more member that may vote");
+    assert_eq!(bench.remove(3).why_stuck(), "1 more member that may vote");
     assert_eq!(bench.steps, ["12|"]);
     bench.here.insert(NodeId(4));
     assert_eq!(bench.steps(), ["12|4", "124|"], "whoever comes later fills the seat");
@@ -299,7 +299,7 @@ fn f27_a_voter_that_is_only_silent_keeps_its_seat() {
 #[test]
 fn f27_a_lost_voter_keeps_its_seat_while_nobody_can_take_it() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
-    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
+    assert_eq!(bench.lose(3).why_stuck(), "1 more member that may vote");
     assert_eq!(bench.steps, [""; 0]);
 }
 
@@ -346,7 +346,7 @@ fn f27_a_voter_that_comes_back_keeps_its_seat_and_the_learner_goes() {
 fn d4_a_member_that_forgets_is_called_only_by_name() {
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     bench.unfit = nodes(&[4]);
-    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
+    assert_eq!(bench.lose(3).why_stuck(), "1 more member that may vote");
     assert_eq!(bench.steps, [""; 0], "a voter that is away may come back with what it holds");
     bench.here.insert(NodeId(5));
     assert_eq!(bench.steps(), ["123|5", "125|"]);
@@ -372,7 +372,7 @@ fn an_excluded_member_is_never_called() {
 #[test]
 fn a_promised_seat_waits_for_the_node_it_was_promised_to() {
     let mut bench = Bench::new(&[1, 2, 3], &[5]);
-    assert_eq!(bench.promote(4).obstacle(), format!("{} to become reachable", NodeId(4)));
+    assert_eq!(bench.promote(4).why_stuck(), format!("{} to become reachable", NodeId(4)));
     assert_eq!(bench.steps, [""; 0]);
     bench.here.insert(NodeId(4));
     assert_eq!(bench.steps(), ["123|4", "1234|"]);
@@ -392,10 +392,10 @@ fn a_seat_promised_while_another_node_takes_it_keeps_no_successor_out() {
     // One of four seats is empty. While node 5 takes it, an operator promises it to node 6, which is not there.
     bench.here.insert(NodeId(5));
     bench.slow = nodes(&[5]);
-    assert_eq!(bench.obstacle(), format!("{} to catch up", NodeId(5)));
+    assert_eq!(bench.why_stuck(), format!("{} to catch up", NodeId(5)));
     bench.slow.clear();
     bench.meanwhile = vec![RosterChange::Promote(NodeId(6))];
-    assert_eq!(bench.obstacle(), format!("{} to become reachable", NodeId(6)));
+    assert_eq!(bench.why_stuck(), format!("{} to become reachable", NodeId(6)));
     assert_eq!(bench.voters, nodes(&[1, 2, 4, 5]));
     bench.here.insert(NodeId(7));
     bench.lose(4).run();
@@ -446,8 +446,8 @@ fn whatever_happens_the_policy_comes_to_an_end_at_which_those_vote_who_shall() {
 fn f35_a_barred_node_gets_no_vote_even_by_name() {
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     (bench.barred, bench.observers) = (nodes(&[4]), nodes(&[4]));
-    assert_eq!(bench.lose(3).obstacle(), "1 more member that may vote");
-    assert!(bench.promote(4).obstacle().contains("--never-vote"));
+    assert_eq!(bench.lose(3).why_stuck(), "1 more member that may vote");
+    assert!(bench.promote(4).why_stuck().contains("--never-vote"));
     assert_eq!((bench.voters, bench.learners), (nodes(&[1, 2, 3]), nodes(&[4])));
 }
 
@@ -455,7 +455,7 @@ fn f35_a_barred_node_gets_no_vote_even_by_name() {
 fn f35_a_barred_voter_stays_until_another_node_is_ready() {
     let mut bench = Bench::new(&[1, 2, 3], &[]);
     bench.barred = nodes(&[1]);
-    assert_eq!(bench.obstacle(), "1 more member that may vote");
+    assert_eq!(bench.why_stuck(), "1 more member that may vote");
     assert_eq!(bench.back(4).steps(), ["123|4", "hand over", "234|"]);
 }
 
@@ -482,7 +482,7 @@ fn f37_a_former_voter_returns_when_it_is_stable() {
     (bench.unreliable, bench.unstable) = (nodes(&[3]), nodes(&[3]));
     assert_eq!(bench.back(3).steps(), [""; 0]);
     bench.unreliable.clear();
-    assert_eq!(bench.obstacle(), format!("{} to keep up for a while", NodeId(3)));
+    assert_eq!(bench.why_stuck(), format!("{} to keep up for a while", NodeId(3)));
     bench.unstable.clear();
     assert_eq!(bench.back(4).steps(), ["123|"]);
     assert!(bench.state.former_voters().is_empty());

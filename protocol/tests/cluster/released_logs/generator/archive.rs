@@ -21,7 +21,7 @@ impl Generator<'_> {
     }
 
     /// Reports that sealed bundles are stored, or removes or erases an archived task.
-    pub(super) fn tend_archive(&mut self) -> Option<Answer> {
+    pub(super) fn change_archive(&mut self) -> Option<Answer> {
         let (stored, sealed) = (self.state.catalog().stored_through(), self.state.catalog().sealed_through());
         if stored < sealed && self.dice.happens(700) {
             let through = self.dice.between(stored + 1, sealed);

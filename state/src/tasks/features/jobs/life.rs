@@ -23,7 +23,7 @@ impl Tasks {
     }
 
     /// Does a portion of the maintenance that is due at `time`.
-    pub(crate) fn tend_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
+    pub(crate) fn maintain_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
         for left in (1..=PORTION).rev() {

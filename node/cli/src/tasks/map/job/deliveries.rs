@@ -15,17 +15,17 @@ use api::types::{DeliverJobTasks, Task, TaskState};
 use super::handle::{JobHandle, TIMEOUT};
 use super::numbering;
 use crate::tasks::map::saved::{Saved, sync, sync_tasks};
-use crate::tasks::outputs::{CommandOutput, ResultsFolder};
+use crate::tasks::outputs::{CommandOutput, ResultsDirectory};
 
 /// The saved tasks that the cluster must still be told of.
 pub(super) struct Deliveries<'a> {
     job: &'a JobHandle,
-    folder: Option<&'a ResultsFolder>,
+    folder: Option<&'a ResultsDirectory>,
     unsent: RefCell<VecDeque<Saved>>,
 }
 
 impl<'a> Deliveries<'a> {
-    pub(super) fn new(job: &'a JobHandle, folder: Option<&'a ResultsFolder>) -> Self {
+    pub(super) fn new(job: &'a JobHandle, folder: Option<&'a ResultsDirectory>) -> Self {
         Self { job, folder, unsent: RefCell::default() }
     }
 

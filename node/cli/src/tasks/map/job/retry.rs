@@ -16,7 +16,7 @@ use crate::tasks::map::printer::FETCHES_MAX;
 use crate::tasks::map::progress::warn_if_stuck;
 use crate::tasks::options::changes::Changes;
 use crate::tasks::options::headings;
-use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsFolder};
+use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsDirectory};
 use crate::tasks::sending::FileOptions;
 
 /// Flags of `job retry`.
@@ -56,7 +56,7 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
     let wanted = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
     let mut answer = RetriedJob { job, ..RetriedJob::default() };
     let left_out = if args.missing {
-        let folder = args.results.as_deref().map(ResultsFolder::open).transpose()?;
+        let folder = args.results.as_deref().map(ResultsDirectory::open).transpose()?;
         let left_out = retry_missing(&handle, &wanted, folder.as_ref(), &mut answer).await;
         left_out
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
@@ -116,7 +116,7 @@ fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> 
 async fn retry_missing(
     job: &JobHandle,
     wanted: &RetryJob,
-    folder: Option<&ResultsFolder>,
+    folder: Option<&ResultsDirectory>,
     sum: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
@@ -150,7 +150,7 @@ pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
 pub(super) async fn missing<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     outputs: &Outputs,
-    folder: Option<&ResultsFolder>,
+    folder: Option<&ResultsDirectory>,
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
         let output = CommandOutput::of(task);

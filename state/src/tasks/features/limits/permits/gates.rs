@@ -68,14 +68,14 @@ impl Gates {
     }
 
     fn review(&mut self, job: JobId) {
-        let is_crowded = self.spare(job) < 0 && self.admitted.contains_key(&job);
-        let is_open = self.spare(job) > 0 && self.first_parked(job).is_some();
+        let is_crowded = self.free_slots(job) < 0 && self.admitted.contains_key(&job);
+        let is_open = self.free_slots(job) > 0 && self.first_parked(job).is_some();
         set(&mut self.crowded, &job, is_crowded);
         set(&mut self.open, &job, is_open);
     }
 
     /// Returns the number of further members that may take their permits.
-    fn spare(&self, job: JobId) -> i64 {
+    fn free_slots(&self, job: JobId) -> i64 {
         let admitted = self.admitted.get(&job).map_or(0, OrdSet::len);
         self.room.get(&job).map_or(i64::MAX, |room| room - admitted as i64)
     }
@@ -116,7 +116,7 @@ impl Permits {
     /// Parks the next ready task if its job has no room, or lets a parked one return. Returns false if it does neither.
     pub(super) fn follow_jobs(&mut self) -> bool {
         let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
-        let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.spare(job) <= 0);
+        let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
         if is_full {
             self.set_stage(place.task, Stage::Parked);
             self.leave_lines(place);
